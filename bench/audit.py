@@ -25,6 +25,7 @@ from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.audit.verification.chain_walk import Walk
 from mnemolog.audit.verification.partition import Check, verified
 from mnemolog.audit.verification.rederivation import candidates
+from mnemolog.cli.audit.verify import shared
 from mnemolog.domain.aggregates.memory import AddMemory, MemoryChange, MemoryTarget, NewMemory, Owner, UpdateMemory
 from mnemolog.domain.aggregates.session_commands import (
     AppendEvents,
@@ -43,7 +44,6 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector, project
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
-from mnemolog.runtime.commands.audit.verify import shared
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.process import setup
 from mnemolog.runtime.settings.settings import Settings

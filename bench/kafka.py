@@ -18,6 +18,7 @@ from pathlib import Path
 
 from bench.core import record_of
 from deploy.stack.kafka import Broker
+from mnemolog.cli import topics
 from mnemolog.domain.aggregates.session_commands import (
     AppendEvents,
     CreateSession,
@@ -30,7 +31,6 @@ from mnemolog.domain.aggregates.session_commands import (
 from mnemolog.domain.aggregates.space import ByUser, CreateSpace, NewSpace
 from mnemolog.domain.values.records import START, CommandRecord, FactRecord, OutcomeRecord, Position, Transaction
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.commands import topics
 from mnemolog.runtime.distributed.clients import cluster, prepare_client
 from mnemolog.runtime.process import setup
 from mnemolog.runtime.settings.settings import Settings

@@ -27,7 +27,7 @@ from mnemolog.domain.values.records import OutcomeRecord
 from mnemolog.producers.errors import Away, Invalid, PublishError
 from mnemolog.producers.http_server import Credentials, HttpServer, RequestRefused
 from mnemolog.producers.receipt import Placed, Receipt, await_all
-from mnemolog.producers.wishes import Entropy, Wish, bounded, slot_for
+from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, slot_for
 
 _log = logging.getLogger(__name__)
 _LINGER = 0.005
@@ -103,7 +103,7 @@ class OverHttp:
         self._thread = threading.Thread(target=self._run, name="mnemolog-publisher", daemon=True)
         self._thread.start()
 
-    def send(self, wish: Wish) -> Receipt:
+    def send(self, wish: PreparedCommand) -> Receipt:
         """Queue a command. Blocks while the queue is full."""
         identifier = wish.key or self._entropy.new_id()
         slot_for(self._tenant, identifier, wish.command)

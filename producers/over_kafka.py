@@ -32,7 +32,7 @@ from mnemolog.producers.errors import Away, Invalid, NotAllowed, PublishError, T
 from mnemolog.producers.kafka_outcomes import KafkaOutcomes, shared_options
 from mnemolog.producers.kafka_reason import opening
 from mnemolog.producers.receipt import Placed, Receipt, await_all
-from mnemolog.producers.wishes import Entropy, Wish, bounded, slot_for
+from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, slot_for
 
 _SECRET_BYTES = 32
 Signs = Callable[[Mapping[str, str], bytes], Mapping[str, str]]
@@ -151,7 +151,7 @@ class OverKafka:
         self._closed = False
         self._lost: list[Receipt] = []
 
-    def send(self, wish: Wish) -> Receipt:
+    def send(self, wish: PreparedCommand) -> Receipt:
         """Pass a command to the client, which sends it within 5 ms. Raises Away if no new client can be opened."""
         identifier = command_id(self._tenant, self._actor, wish.key) if wish.key else self._entropy.new_id()
         slot = slot_for(self._tenant, identifier, wish.command)

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from mnemolog.producers.receipt import Receipt
-from mnemolog.producers.wishes import Wish
+from mnemolog.producers.wishes import PreparedCommand
 
 
 class Transport(Protocol):
     """Sends commands and receives outcomes. Thread-safe."""
 
-    def send(self, wish: Wish) -> Receipt:
+    def send(self, wish: PreparedCommand) -> Receipt:
         """Start sending a command, without waiting for the answer. Blocks while too many are in transit.
 
         Raises TooLarge, Invalid or Away. Later errors are raised by the receipt and by `flush`.

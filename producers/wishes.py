@@ -1,4 +1,4 @@
-"""A `Wish` is a command with its key, validated with the domain's models before it is sent.
+"""A `PreparedCommand` is a command with its key, validated with the domain's models before it is sent.
 
 1. A command in an invalid form is refused here with the same message as by the log, and is not sent.
 2. The command's id is made from the caller's key, if there is one. So the same key always means the same command.
@@ -34,7 +34,7 @@ class Absent(Enum):
 ABSENT: Final = Absent.ABSENT
 
 
-class Wish(NamedTuple):
+class PreparedCommand(NamedTuple):
     """A command with the caller's data. `target` and `parts` are sent as they are.
 
     `key` is the idempotency key, `trace` a W3C traceparent; both may be empty.
@@ -47,21 +47,21 @@ class Wish(NamedTuple):
     trace: str = ""
 
 
-def wish_of(command: Command, key: str = "", trace: str = "") -> Wish:
+def wish_of(command: Command, key: str = "", trace: str = "") -> PreparedCommand:
     """Return the wish for a validated command."""
-    return Wish(command, sent(command.target), [sent(part) for part in command.parts], _usable(key), trace)
+    return PreparedCommand(command, sent(command.target), [sent(part) for part in command.parts], _usable(key), trace)
 
 
 def wished(
     kind: type[Command], target: Mapping[str, Any], parts: Sequence[Mapping[str, Any]] = (), key: str = ""
-) -> Wish:
+) -> PreparedCommand:
     """Return the wish for a command with these fields. Raises Invalid with the place of the mistake."""
     try:
         command = kind.model_validate({"target": target, "parts": parts})
     except ValidationError as error:
         message = f"{kind.TYPE}: {explain(error, named=True)}"
         raise Invalid(message) from None
-    return Wish(command, target, parts, _usable(key))
+    return PreparedCommand(command, target, parts, _usable(key))
 
 
 def _usable(key: str) -> str:
@@ -72,7 +72,7 @@ def _usable(key: str) -> str:
     return key
 
 
-def parsed(document: object) -> Wish:
+def parsed(document: object) -> PreparedCommand:
     """Return the wish in a JSON object with `type`, `target`, `parts` and optionally `key`. Raises Invalid."""
     if not isinstance(document, dict):
         message = "a command is a JSON object"
@@ -101,7 +101,7 @@ def slot_for(tenant: str, identifier: str, command: Command) -> int:
     return slot
 
 
-def bounded(wish: Wish, write: Callable[[], bytes]) -> bytes:
+def bounded(wish: PreparedCommand, write: Callable[[], bytes]) -> bytes:
     """Return the bytes from `write`. Raises Invalid for values that JSON or UTF-8 do not support, and TooLarge."""
     try:
         raw = write()
@@ -162,3 +162,6 @@ def given(**fields: object) -> dict[str, Any]:
 def set_only(**fields: object) -> dict[str, Any]:
     """Return the fields that are not None. For something new, null and absent mean the same."""
     return {name: value for name, value in fields.items() if value is not None}
+
+
+Wish = PreparedCommand  # its released name

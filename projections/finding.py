@@ -77,7 +77,7 @@ class _First(NamedTuple):
     whole: bool
 
 
-class Finding:
+class HybridSearch:
     """Answers search queries."""
 
     def __init__(

@@ -7,7 +7,8 @@
 3. After the search, the index must still have that change: one that was lost meanwhile would return too few.
 4. Similarity is the cosine, limited to 0..1 and never rescaled; the threshold is inclusive; the best come first.
 
-`Gathering` embeds the queries of several searches together: a model needs little more time for eight short texts than
+`QueryBatcher` embeds the queries of several searches together: a model needs little more time for eight short texts
+   than
 for one.
 
 1. Queries that arrive while the model works form the next batch. A query never waits for others to arrive.
@@ -31,7 +32,7 @@ from mnemolog.domain.ports.search import FoundMemory, SearchAnswer, SearchQuesti
 from mnemolog.domain.ports.storage import Embedder, Scope, Store, VectorHit, Vectors, embedded_part, reaches
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of, slot_of
-from mnemolog.projections.finding import Finding
+from mnemolog.projections.finding import HybridSearch
 from mnemolog.projections.vectors.freshness import Freshness, WaitIndexed
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
@@ -49,7 +50,7 @@ class _Waiting(NamedTuple):
     vector: asyncio.Future[Vector]
 
 
-class Gathering:
+class QueryBatcher:
     """Embeds queries in batches."""
 
     def __init__(self, embedder: Embedder) -> None:
@@ -139,11 +140,11 @@ class ScopedSearch:
         self._behind = behind
         self._store = store
         self._vectors = vectors
-        self._queries = Gathering(embedder)
+        self._queries = QueryBatcher(embedder)
         self._fresh = Freshness(store, vectors, indexed)
         self._wait = wait
         self._partitions = partitions
-        self._finding = Finding(store, vectors, self._queries.embed, indexed, wait=wait, partitions=partitions)
+        self._finding = HybridSearch(store, vectors, self._queries.embed, indexed, wait=wait, partitions=partitions)
 
     async def find(self, scope: Scope, question: SearchQuestion) -> SearchAnswer:
         """Return the best memories for a query, by meaning and words."""

@@ -18,7 +18,7 @@ import pytest
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
 from deploy.stack.kafka import Broker, CannotStart
-from mnemolog.runtime.commands import topics
+from mnemolog.cli import topics
 from mnemolog.runtime.distributed.clients import cluster
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka_cluster import Cluster

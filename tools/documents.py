@@ -12,9 +12,9 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
+from mnemolog.cli.main import parser
 from mnemolog.domain.aggregates.access import Right
 from mnemolog.domain.values.topics import TOPICS
-from mnemolog.runtime.cli import parser
 from mnemolog.runtime.settings.reference import reference
 from tools import contract, processing
 

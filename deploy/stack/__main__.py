@@ -106,7 +106,7 @@ def main(arguments: list[str]) -> int:
 
 def tell(server: ServerProcess) -> int:
     """Run the demo on a running stack."""
-    from mnemolog.runtime.commands.demo import story
+    from mnemolog.cli.demo import story
 
     return story(server)
 

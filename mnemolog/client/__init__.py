@@ -22,8 +22,8 @@ from __future__ import annotations
 
 from mnemolog.client.asynchronous import AsyncConversation, AsyncMemory
 from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound
+from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hit, Hits, Message, Page, Person, Version
 from mnemolog.client.synchronous import Conversation, Memory
-from mnemolog.client.things import ConversationSummary, Entry, Forgotten, Hit, Hits, Message, Page, Person, Version
 from mnemolog.domain.values.errors import FolderInUse, MnemologError, Unavailable
 
 __all__ = [

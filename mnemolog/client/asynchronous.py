@@ -14,8 +14,8 @@ from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
 from mnemolog.client import requests
+from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.requests import ClientRequest
-from mnemolog.client.things import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.ways import Token, way
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
 

@@ -12,12 +12,12 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from mnemolog.cli.terminal.json_lines import documents
 from mnemolog.client.errors import Invalid
 from mnemolog.client.exports import ChatExport, ExportedMessage, Known, understood
 from mnemolog.client.synchronous import Conversation, Memory
 from mnemolog.domain.text_files import lines
 from mnemolog.domain.values.errors import Malformed, Unavailable
-from mnemolog.runtime.terminal.json_lines import documents
 
 _BLOCK = 1 << 20
 _PAGE = 1_000

@@ -14,9 +14,9 @@ from datetime import UTC, date, datetime
 from typing import Any, Generic, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode
 
-from mnemolog.client import things
+from mnemolog.client import models
 from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound
-from mnemolog.client.things import ConversationSummary, Entry, Forgotten, Hits, Json, Message, Page, Person, Version
+from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Json, Message, Page, Person, Version
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 
 T = TypeVar("T")
@@ -137,7 +137,7 @@ def _given(**fields: Any) -> Json:
 def add(text: str, metadata: Mapping[str, Any] | None, **about: Any) -> ClientRequest[Entry]:
     """Add a memory."""
     body = _given(metadata=None if metadata is None else dict(metadata), **about)
-    return ClientRequest("POST", "/memories", things.entry, {"text": text, **body})
+    return ClientRequest("POST", "/memories", models.entry, {"text": text, **body})
 
 
 def add_many(memories: Iterable[Mapping[str, Any]], user: str | None, agent: str) -> Iterator[ClientRequest[AddedMany]]:
@@ -166,7 +166,7 @@ def _batch(memories: list[Json]) -> ClientRequest[AddedMany]:
 
 def _added(said: Json) -> AddedMany:
     refused = [_refusal(one["status"], one) for one in said["problems"]]
-    return AddedMany([things.entry(one) for one in said["items"] if one is not None], refused[0] if refused else None)
+    return AddedMany([models.entry(one) for one in said["items"] if one is not None], refused[0] if refused else None)
 
 
 def search(
@@ -177,18 +177,18 @@ def search(
         as_of = as_of.astimezone(UTC)  # without a zone it is this machine's time
     when = as_of.isoformat() if isinstance(as_of, date) else as_of
     wanted = _given(where=None if where is None else dict(where), as_of=when, **asked)
-    return ClientRequest("POST", "/memories/search", things.hits, {"query": query, **wanted})
+    return ClientRequest("POST", "/memories/search", models.hits, {"query": query, **wanted})
 
 
 def get(identifier: str) -> ClientRequest[Entry]:
     """Return a memory."""
-    return ClientRequest("GET", _memory(identifier), things.entry)
+    return ClientRequest("GET", _memory(identifier), models.entry)
 
 
 def page(where: Mapping[str, Any] | None, **asked: Any) -> ClientRequest[Page[Entry]]:
     """Return a page of memories."""
     wanted = None if where is None else _json(dict(where)).decode()
-    return ClientRequest("GET", "/memories", things.page(things.entry), query={**asked, "where": wanted})
+    return ClientRequest("GET", "/memories", models.page(models.entry), query={**asked, "where": wanted})
 
 
 def update(
@@ -196,17 +196,17 @@ def update(
 ) -> ClientRequest[Entry]:
     """Change a memory."""
     changes = _given(text=text, metadata=None if metadata is None else dict(metadata), expected=expected)
-    return ClientRequest("PATCH", _memory(identifier), things.entry, changes)
+    return ClientRequest("PATCH", _memory(identifier), models.entry, changes)
 
 
 def delete(identifier: str) -> ClientRequest[None]:
     """Erase a memory."""
-    return ClientRequest("DELETE", _memory(identifier), things.nothing)
+    return ClientRequest("DELETE", _memory(identifier), models.nothing)
 
 
 def history(identifier: str) -> ClientRequest[list[Version]]:
     """Return the versions of a memory."""
-    return ClientRequest("GET", f"{_memory(identifier)}/history", things.versions)
+    return ClientRequest("GET", f"{_memory(identifier)}/history", models.versions)
 
 
 def _memory(identifier: str) -> str:
@@ -221,7 +221,7 @@ def _memory(identifier: str) -> str:
 
 def people(after: str | None) -> ClientRequest[Page[Person]]:
     """Return a page of users."""
-    return ClientRequest("GET", "/people", things.page(things.person), query={"limit": PAGE, "after": after})
+    return ClientRequest("GET", "/people", models.page(models.person), query={"limit": PAGE, "after": after})
 
 
 def forget(user: str) -> ClientRequest[Forgotten]:
@@ -229,7 +229,7 @@ def forget(user: str) -> ClientRequest[Forgotten]:
     if not user.strip():
         message = "user: a text that is not blank"
         raise Invalid(message)
-    return ClientRequest("DELETE", f"/people/{quote(user, safe='')}", things.forgotten)
+    return ClientRequest("DELETE", f"/people/{quote(user, safe='')}", models.forgotten)
 
 
 # ---- conversations ---------------------------------------------------------------------------------------------------
@@ -238,19 +238,19 @@ def forget(user: str) -> ClientRequest[Forgotten]:
 def conversations(after: str | None, **whose: str | None) -> ClientRequest[Page[ConversationSummary]]:
     """Return a page of conversations."""
     query = {**whose, "limit": PAGE, "after": after}
-    return ClientRequest("GET", "/conversations", things.page(things.conversation), query=query)
+    return ClientRequest("GET", "/conversations", models.page(models.conversation), query=query)
 
 
 def say(name: str, whose: Whose, messages: Sequence[Mapping[str, Any]]) -> ClientRequest[Page[Message]]:
     """Add messages to a conversation."""
     body = {**_given(**whose), "messages": [dict(one) for one in messages]}
-    return ClientRequest("POST", f"{_conversation(name)}/messages", things.page(things.message), body)
+    return ClientRequest("POST", f"{_conversation(name)}/messages", models.page(models.message), body)
 
 
 def messages(name: str, whose: Whose, **asked: Any) -> ClientRequest[Page[Message]]:
     """Return messages of a conversation."""
     return ClientRequest(
-        "GET", f"{_conversation(name)}/messages", things.page(things.message), query={**whose, **asked}
+        "GET", f"{_conversation(name)}/messages", models.page(models.message), query={**whose, **asked}
     )
 
 
@@ -261,7 +261,7 @@ def messages_after(name: str, whose: Whose, after: str | None) -> ClientRequest[
 
 def end(name: str, whose: Whose) -> ClientRequest[None]:
     """Erase a conversation."""
-    return ClientRequest("DELETE", _conversation(name), things.nothing, query=whose)
+    return ClientRequest("DELETE", _conversation(name), models.nothing, query=whose)
 
 
 def _conversation(name: str) -> str:

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from pydantic import ValidationError
 
-from mnemolog.domain.aggregates.state import Case, Draft
+from mnemolog.domain.aggregates.state import DecisionContext, Draft
 from mnemolog.domain.catalogue import COMMANDS, FACTS
 from mnemolog.domain.integrity import canonical_json, hash_chain
 from mnemolog.domain.integrity.signatures import Proof, proof_of
@@ -134,7 +134,7 @@ def explain(error: ValidationError, *, named: bool = False) -> str:
 
 def seal(  # noqa: PLR0913 -- all fields of a fact, by name
     draft: Draft,
-    case: Case,
+    case: DecisionContext,
     *,
     time: int,
     version: int,

@@ -19,7 +19,7 @@ from mnemolog.domain.aggregates import (
     session_commands,
     space,
 )
-from mnemolog.domain.aggregates.state import Acceptance, Case, Decision, Draft, Seen, StreamHead
+from mnemolog.domain.aggregates.state import Acceptance, Decision, DecisionContext, Draft, StateReader, StreamHead
 from mnemolog.domain.codec import Envelope, canonical_part, seal
 from mnemolog.domain.erasure import hold, owner
 from mnemolog.domain.erasure import session as session_erasure
@@ -36,24 +36,24 @@ from mnemolog.domain.values.rules import FACT_VALUE_LIMIT, Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id, stream
 
-_ERASERS: dict[str, Callable[[Seen, Case, EraseRange], Decision]] = {
+_ERASERS: dict[str, Callable[[StateReader, DecisionContext, EraseRange], Decision]] = {
     "memory": memory.erase,
     "session": session_erasure.erase,
     "space": space_erasure.erase,
     "contents": space_erasure.erase,
     "owner": owner.erase,
 }
-_GONE: dict[str, Callable[[Seen, Case, str], Decision]] = {
+_GONE: dict[str, Callable[[StateReader, DecisionContext, str], Decision]] = {
     "session": session_erasure.purge,
     "space": space_erasure.purge,
 }
 
 
-def _erase(seen: Seen, case: Case, command: EraseRange) -> Decision:
+def _erase(seen: StateReader, case: DecisionContext, command: EraseRange) -> Decision:
     return _ERASERS[command.target.kind](seen, case, command)
 
 
-def _gone(seen: Seen, case: Case, command: Erase) -> Decision:
+def _gone(seen: StateReader, case: DecisionContext, command: Erase) -> Decision:
     kind, identifier = command.target.kind, command.target.id
     if kind == "memory":
         return memory.delete(seen, case, memory.DeleteMemory(target=memory.MemoryTarget(memory=identifier)))
@@ -62,7 +62,7 @@ def _gone(seen: Seen, case: Case, command: Erase) -> Decision:
     return _GONE[kind](seen, case, stream(case.tenant, kind, identifier))
 
 
-_DECIDERS: dict[type[Command], Callable[[Seen, Case, Any], Decision]] = {
+_DECIDERS: dict[type[Command], Callable[[StateReader, DecisionContext, Any], Decision]] = {
     space.CreateSpace: space.create,
     space.UpdateSpace: space.update,
     space.DeleteSpace: space.delete,
@@ -102,7 +102,9 @@ _DECIDERS: dict[type[Command], Callable[[Seen, Case, Any], Decision]] = {
 Sealed = list[tuple[Fact, FactRecord]]
 
 
-def decide(seen: Seen, envelope: Envelope, at: int, source: Position, rules: Rules) -> Sealed | Accepted | Rejected:
+def decide(
+    seen: StateReader, envelope: Envelope, at: int, source: Position, rules: Rules
+) -> Sealed | Accepted | Rejected:
     """Decide one command.
 
     1. A command for another slot is refused: its writer is another one.
@@ -122,7 +124,9 @@ def decide(seen: Seen, envelope: Envelope, at: int, source: Position, rules: Rul
     said = (envelope.id, envelope.command.TYPE, envelope.tenant, envelope.actor)
     if why := flaw(said, envelope.proof, at, rules):
         return Rejected(Reason.UNSIGNED, why)
-    case = Case(envelope.id, envelope.tenant, envelope.actor, slot, envelope.secret, envelope.command, at, rules)
+    case = DecisionContext(
+        envelope.id, envelope.tenant, envelope.actor, slot, envelope.secret, envelope.command, at, rules
+    )
     acceptance = seen.acceptance(slot, envelope.id)
     if acceptance is not None and in_window(seen, slot, acceptance, rules):
         return _repeat(seen, acceptance, envelope)
@@ -138,7 +142,7 @@ def decide(seen: Seen, envelope: Envelope, at: int, source: Position, rules: Rul
     return _sealed(seen, case, decision, source, envelope.trace)
 
 
-def _there(seen: Seen, case: Case, made: Draft) -> bool:
+def _there(seen: StateReader, case: DecisionContext, made: Draft) -> bool:
     """Tell whether the id that a command makes is there already; that of an ended stream is."""
     if seen.slot(case.slot).last // 1_000 < case.at // 1_000:
         return False  # no id of this slot is of this millisecond yet
@@ -147,7 +151,7 @@ def _there(seen: Seen, case: Case, made: Draft) -> bool:
     return opened or (identifier != made.subject and seen.group_of(identifier) is not None)
 
 
-def _repeat(seen: Seen, acceptance: Acceptance, envelope: Envelope) -> Accepted | Rejected:
+def _repeat(seen: StateReader, acceptance: Acceptance, envelope: Envelope) -> Accepted | Rejected:
     command = envelope.command
     parts = [canonical_part(part) for part in command.parts]
     if not (
@@ -161,7 +165,9 @@ def _repeat(seen: Seen, acceptance: Acceptance, envelope: Envelope) -> Accepted 
     return Accepted(landed, repeated=True)
 
 
-def _sealed(seen: Seen, case: Case, drafts: Sequence[Draft], source: Position, trace: str) -> Sealed | Rejected:
+def _sealed(
+    seen: StateReader, case: DecisionContext, drafts: Sequence[Draft], source: Position, trace: str
+) -> Sealed | Rejected:
     heads: dict[str, StreamHead] = {}
     ordinal, last = seen.slot(case.slot)
     sealed: Sealed = []
@@ -179,6 +185,6 @@ def _sealed(seen: Seen, case: Case, drafts: Sequence[Draft], source: Position, t
     return sealed
 
 
-def _head(seen: Seen, name: str) -> StreamHead:
+def _head(seen: StateReader, name: str) -> StreamHead:
     found = seen.stream(name)
     return found.head if found else StreamHead(0, hash_chain.start(name), 0)

@@ -11,14 +11,14 @@ from typing import Any
 
 from mnemolog.domain.aggregates import access, memory, message, person, policy, session, space
 from mnemolog.domain.aggregates.memory import MemoryDeleted
-from mnemolog.domain.aggregates.state import Body, Delta, Ended, Seen, Slot, Stream, StreamHead, Written
+from mnemolog.domain.aggregates.state import Body, Delta, Ended, Slot, StateReader, Stream, StreamHead, Written
 from mnemolog.domain.erasure import owner
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.idempotency import remember
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.streams import kind_of, own_id
 
-_EVOLVERS: dict[str, Callable[[Seen, Any, Fact, Delta], Body]] = {
+_EVOLVERS: dict[str, Callable[[StateReader, Any, Fact, Delta], Body]] = {
     "space": space.evolve,
     "session": session.evolve,
     "memory": memory.evolve,
@@ -31,7 +31,7 @@ _EVOLVERS: dict[str, Callable[[Seen, Any, Fact, Delta], Body]] = {
 _NEVER_ERASED = {"policy", "access"}
 
 
-def evolve(seen: Seen, fact: Fact) -> Delta:
+def evolve(seen: StateReader, fact: Fact) -> Delta:
     """Return what a fact changes in the state: slot, stream, indexes, idempotency window, and data for erasure."""
     delta = Delta({}, {}, {}, {}, {}, {}, {}, {}, {})
     kind = kind_of(fact.stream)

@@ -24,9 +24,9 @@ from mnemolog.domain.aggregates.state import (
     GroupState,
     MemoryState,
     OwnerState,
-    Seen,
     SessionState,
     SpaceState,
+    StateReader,
 )
 from mnemolog.domain.aggregates.strategy import ExtractionCompleted
 from mnemolog.domain.erasure import owner
@@ -91,7 +91,7 @@ def same_deed(acceptance: Acceptance, command: Command) -> bool:
     return type(command) not in _LEAVES or "" in done or done in _LEAVES[type(command)]
 
 
-def same_target(seen: Seen, acceptance: Acceptance, tenant: str, command: Command) -> bool:
+def same_target(seen: StateReader, acceptance: Acceptance, tenant: str, command: Command) -> bool:
     """Tell whether a command has the same target as the accepted one, as far as the state still knows."""
     first = acceptance.facts[0]
     # A creation and an update may have equal parts; what is put under a key may have been either.
@@ -129,7 +129,7 @@ def same_target(seen: Seen, acceptance: Acceptance, tenant: str, command: Comman
             return _same_owner(seen, first, tenant, command)
 
 
-def _same_owner(seen: Seen, first: Answered, tenant: str, command: Command) -> bool:
+def _same_owner(seen: StateReader, first: Answered, tenant: str, command: Command) -> bool:
     if isinstance(command, Erase):
         return _same_thing(seen, first, tenant, command.target)
     if kind_of(first.stream) != _ABOUT.get(type(command)):
@@ -158,7 +158,7 @@ def _same_owner(seen: Seen, first: Answered, tenant: str, command: Command) -> b
             return True
 
 
-def _same_thing(seen: Seen, first: Answered, tenant: str, thing: ThingTarget) -> bool:
+def _same_thing(seen: StateReader, first: Answered, tenant: str, thing: ThingTarget) -> bool:
     if thing.kind == "message":
         return first.subject == message.entry(thing.id)
     name = stream(tenant, thing.kind, thing.id)
@@ -176,7 +176,7 @@ def _session(tenant: str, target: session_commands.SessionTarget) -> str:
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def remember(seen: Seen, fact: Fact, delta: Delta) -> None:
+def remember(seen: StateReader, fact: Fact, delta: Delta) -> None:
     """Add a fact to its command's acceptance, and drop the salts and digests of the facts that it erased."""
     if not fact.actor.startswith(WORKERS):
         about = access.credential_mark(seen, fact.payload)
@@ -189,7 +189,7 @@ def remember(seen: Seen, fact: Fact, delta: Delta) -> None:
         _forget(seen, fact, fact.payload, delta)
 
 
-def _forget(seen: Seen, fact: Fact, erased: Erased, delta: Delta) -> None:
+def _forget(seen: StateReader, fact: Fact, erased: Erased, delta: Delta) -> None:
     named = {gone.version: gone for gone in erased.took}
     for written in seen.written_versions(fact.stream, list(named)):
         acceptance = seen.acceptance(fact.slot, written.command)
@@ -204,7 +204,7 @@ def _forget(seen: Seen, fact: Fact, erased: Erased, delta: Delta) -> None:
             _put(seen, delta, took.command, fact.slot, took.ordinal - took.index, gone)
 
 
-def _put(seen: Seen, delta: Delta, command: str, slot: int, ordinal: int, answered: Answered) -> None:
+def _put(seen: StateReader, delta: Delta, command: str, slot: int, ordinal: int, answered: Answered) -> None:
     known = delta.acceptances.get((slot, command)) or seen.acceptance(slot, command)
     if known is not None and known.ordinal < ordinal:
         known = None  # the id had left the window and was accepted anew

@@ -32,7 +32,7 @@ from mnemolog.domain.ports.queries import Commands, Queries
 from mnemolog.domain.ports.search import Search
 from mnemolog.domain.values.errors import Edited, Unavailable
 from mnemolog.gateway import health, openapi
-from mnemolog.gateway.auth.authentication import Entrance, authenticate
+from mnemolog.gateway.auth.authentication import AuthScheme, authenticate
 from mnemolog.gateway.auth.identity import Principal, check
 from mnemolog.gateway.auth.oidc import Issuer
 from mnemolog.gateway.auth.rate_limit import Limits
@@ -49,10 +49,10 @@ from mnemolog.gateway.call import (
     WholeAsked,
 )
 from mnemolog.gateway.console import files
-from mnemolog.gateway.console.door import API, Door
+from mnemolog.gateway.console.door import API, ConsoleAuth
 from mnemolog.gateway.datarobot.routes import DATAROBOT
 from mnemolog.gateway.mcp.route import MCP
-from mnemolog.gateway.middleware import ROUTE, Branch, Straighten
+from mnemolog.gateway.middleware import ROUTE, Branch, NormalizePath
 from mnemolog.gateway.native.audit import AUDIT
 from mnemolog.gateway.native.commands import COMMANDS
 from mnemolog.gateway.native.conversations import CONVERSATIONS
@@ -88,7 +88,7 @@ class _Name(Convertor[str]):
 
 
 register_url_convertor("name", _Name())
-Enters = Callable[[Face, Request, Entrance], Awaitable[Principal]]
+Enters = Callable[[Face, Request, AuthScheme], Awaitable[Principal]]
 """Returns who sends a request. Raises Problem if the credentials are missing or invalid."""
 _AWAY = "what answers this is away, being rebuilt or behind; try again shortly"
 _EDITED = "a part of this was edited in the database, past the server, and is not shown; /health/ready says what to do"
@@ -127,7 +127,7 @@ def create_app(  # noqa: PLR0913 -- every port and setting of the face, once
     face = Face(commands, queries, search, settings, clock, entropy, ready, *more, integrity=integrity)
     app = _App(
         routes=Branch.of([*(_console(face) if settings.console else []), *_routes(face, operations())]),
-        middleware=[Middleware(Straighten)],
+        middleware=[Middleware(NormalizePath)],
     )
     app.router.redirect_slashes = False
     return app
@@ -214,7 +214,7 @@ def operations() -> tuple[Operation, ...]:
 
 def _console(face: Face) -> list[Route]:
     """Return the console's files and the API routes that it calls, which have the same handlers and rights."""
-    door = Door(face)
+    door = ConsoleAuth(face)
     asked = (*MEMORIES, *CONVERSATIONS, *SAP, *AUDIT, *CHANGES, *OVERVIEW, *FORGETTING, *PEOPLE)
     mounted = [replace(one, path=API + one.path) for one in asked if one.entrance != "open"]
     headers = {**files.HEADERS, "cache-control": "no-store"}

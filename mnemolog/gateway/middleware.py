@@ -91,7 +91,7 @@ def _method(method: str) -> str:
     return method if method in {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"} else "OTHER"
 
 
-class Straighten:
+class NormalizePath:
     """Middleware that corrects paths: `//v1/…` from an older SDK, and absolute targets from proxies."""
 
     def __init__(self, app: ASGIApp) -> None:

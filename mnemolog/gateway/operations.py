@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple
 from starlette.responses import Response
 
 from mnemolog.domain.aggregates.access import Right
-from mnemolog.gateway.auth.authentication import Entrance
+from mnemolog.gateway.auth.authentication import AuthScheme
 from mnemolog.gateway.call import Call
 
 Handler = Callable[[Call], Awaitable[Response]]
@@ -43,7 +43,7 @@ class Operation:
     handle: Handler
     tag: str
     summary: str
-    entrance: Entrance
+    entrance: AuthScheme
     effect: Effect
     rights: tuple[Right, ...] = ("person", "program")
     status: int = 200

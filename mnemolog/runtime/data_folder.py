@@ -73,12 +73,12 @@ class Folder:
         """Open the log. Raises Unavailable, or Corrupt if it is missing or truncated."""
         self._check_there()
         self._check_place()
-        with self.told():
+        with self.translate_errors():
             self._check_whole()
             return SqliteLog(self.database, now)
 
     @contextmanager
-    def told(self) -> Iterator[None]:
+    def translate_errors(self) -> Iterator[None]:
         """Convert errors of SQLite and the system. Raises Unavailable or Corrupt."""
         try:
             yield
@@ -99,7 +99,7 @@ class Folder:
 
     def _check_place(self) -> None:
         """Refuse to create a log on a network file system. An existing one may be used, with a warning."""
-        with self.told():
+        with self.translate_errors():
             kind = networked(self.path)
         if not kind:
             return
@@ -143,7 +143,7 @@ class Folder:
         Raises Unavailable.
         """
         path = self.path / _KEY_FILE
-        with self.told():
+        with self.translate_errors():
             if not path.exists():
                 # Written to another file first, so that an interruption cannot leave a truncated key.
                 fresh = self.path / f"token.key.{secrets.token_hex(4)}"
@@ -168,7 +168,7 @@ class SequencingLock:
 
     def acquire(self) -> bool:
         """Take the lock; return False if another process has it. Raises Unavailable if the folder cannot be written."""
-        with self._folder.told():
+        with self._folder.translate_errors():
             file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -176,7 +176,7 @@ class SequencingLock:
             os.close(file)
             return False
         self._file = file
-        with self._folder.told():  # so that messages can name the process
+        with self._folder.translate_errors():  # so that messages can name the process
             os.ftruncate(file, 0)
             os.write(file, f"process {os.getpid()} ({Path(sys.argv[0]).name or 'python'})".encode())
         return True
@@ -219,7 +219,7 @@ def existing(settings: Settings) -> Folder:
     return Folder(settings.data)
 
 
-def believed(folder: Folder) -> None:
+def check_clock(folder: Folder) -> None:
     """Check the clock against the newest entry of the log, and log a warning if they do not match.
 
     Raises Unavailable if the clock is certainly wrong.

@@ -16,8 +16,8 @@ from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.projections.projector import project
 from mnemolog.runtime.operator import Operator
+from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention.remains import NotPurged
-from mnemolog.runtime.terminal.progress_bar import Bar
 
 
 class Heard(NamedTuple):

@@ -6,7 +6,7 @@
    Each thread has its own connection, and readers see only committed batches.
 4. Each row has a checksum (`sqlite_batch`). A row that was edited by hand is refused, never served;
    the next start makes the views anew.
-5. If only one process writes the tables, the most frequent reads are answered from memory (`Fresh`).
+5. If only one process writes the tables, the most frequent reads are answered from memory (`RowCache`).
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from mnemolog.domain.ports.storage import Applied, Checkpoint, Match, Row
 from mnemolog.domain.values.errors import Edited, Unavailable
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Op
-from mnemolog.projections.stores.fresh import Fresh
 from mnemolog.projections.stores.matching import fits, trace
+from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite_batch import AlteredRow, Batch, checked, each
 
 _SCHEMA = """
@@ -49,7 +49,7 @@ _T = TypeVar("_T")
 class SqliteStore:
     """The store: one writer, which calls `apply`, and any number of readers."""
 
-    def __init__(self, connect: Callable[[], sqlite3.Connection], fresh: Fresh | None = None) -> None:
+    def __init__(self, connect: Callable[[], sqlite3.Connection], fresh: RowCache | None = None) -> None:
         """`connect` opens a connection (autocommit, WAL). Pass `fresh` only if no other process writes the tables."""
         self._fresh = fresh
         self._connect = connect

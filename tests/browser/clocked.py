@@ -6,7 +6,7 @@ import sys
 import time
 from pathlib import Path
 
-from mnemolog.runtime.cli import main
+from mnemolog.cli.main import main
 from mnemolog.runtime.process import clock
 
 

@@ -18,7 +18,7 @@ from typing import Any, Self
 import httpx
 import pytest
 
-from mnemolog.runtime.cli import main
+from mnemolog.cli.main import main
 from mnemolog.runtime.console.links import Links
 from mnemolog.runtime.process import server_process
 from mnemolog.runtime.process.server_process import ServerProcess

@@ -23,8 +23,8 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.stores import sqlite
-from mnemolog.projections.stores.fresh import Fresh
 from mnemolog.projections.stores.matching import meeting
+from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.workers.log.sqlite import connect
 from tests.doubles.store import MemoryStore
@@ -39,7 +39,7 @@ ADAPTERS: dict[str, Open] = {
     "redis": lambda _: PassingRedisStore(),
     "redis cluster": lambda _: PassingRedisStore(shared_cluster()),
     "sqlite": lambda folder: SqliteStore(lambda: connect(folder / "m.db", durable=False)),
-    "sqlite, alone": lambda folder: SqliteStore(lambda: connect(folder / "m.db", durable=False), Fresh(("k",))),
+    "sqlite, alone": lambda folder: SqliteStore(lambda: connect(folder / "m.db", durable=False), RowCache(("k",))),
 }
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from mnemolog.domain.aggregates.session import StrategyExecuted
-from mnemolog.domain.aggregates.state import Case, Draft
+from mnemolog.domain.aggregates.state import DecisionContext, Draft
 from mnemolog.domain.codec import Envelope, encode_command, seal
 from mnemolog.domain.decider import decide
 from mnemolog.domain.fold import evolve
@@ -101,7 +101,9 @@ class Telling:
         found = self.state.stream(session.stream)
         if found is None:
             raise ValueError(session)
-        case = Case("strategy", "acme", "worker/lifecycle", session.slot, bytes(32), wishes.create_space(), 0, RULES)
+        case = DecisionContext(
+            "strategy", "acme", "worker/lifecycle", session.slot, bytes(32), wishes.create_space(), 0, RULES
+        )
         self._fold(
             *seal(
                 Draft(session.stream, session.subject, StrategyExecuted(type=kind)), case, time=found.head.last + 1,

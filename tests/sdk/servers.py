@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, Protocol
 
 import pytest
 
-from mnemolog.runtime.cli import main
+from mnemolog.cli.main import main
 from mnemolog.runtime.process.server_process import ServerProcess
 from tests.brokers import Kafka
 from tests.sdk.front import front

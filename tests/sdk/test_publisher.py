@@ -9,9 +9,9 @@ from typing import Any
 import httpx
 import pytest
 
+from mnemolog.cli.main import main
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.producers import NotAllowed, NotPublished, Publisher
-from mnemolog.runtime.cli import main
 from tests.examples import run_example
 from tests.sdk.servers import Server
 

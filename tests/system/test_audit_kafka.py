@@ -20,12 +20,12 @@ from kafka.admin import (
 from kafka.errors import KafkaError
 
 from mnemolog.audit import verifier
+from mnemolog.cli.main import main
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.redis_store import client as redis_wire
 from mnemolog.projections.redis_store.store import RedisStore
-from mnemolog.runtime.cli import main
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.brokers import Kafka

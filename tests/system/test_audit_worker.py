@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog.audit import verifier
-from mnemolog.runtime.cli import main
+from mnemolog.cli.main import main
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 

@@ -15,7 +15,7 @@ from typing import Any
 import httpx
 import pytest
 
-from mnemolog.runtime.cli import main
+from mnemolog.cli.main import main
 from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.brokers import Kafka

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog.cli.main import main
 from mnemolog.domain.values.outcomes import Accepted
-from mnemolog.runtime.cli import main
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.brokers import Kafka
 from tests.servers_redis import shared_redis

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
+from mnemolog.cli.main import main
 from mnemolog.projections.redis_store.client import Wire, connect
-from mnemolog.runtime.cli import main
 from mnemolog.runtime.data_folder import Folder, SequencingLock
 from mnemolog.runtime.process import pool
 from tests.brokers import Kafka

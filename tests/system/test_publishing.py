@@ -22,12 +22,12 @@ from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 from deploy.stack.kafka import Broker, CannotStart, libraries
+from mnemolog.cli.main import main
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.rules import Rules
 from mnemolog.producers import Away, Late, NotAllowed, NotPublished, Publisher, Receipt, TooLarge, TopicMissing
-from mnemolog.runtime.cli import main
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests import wishes
 from tests.brokers import Kafka, mortal

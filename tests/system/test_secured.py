@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 from aiokafka import AIOKafkaConsumer
 
+from mnemolog.cli.audit.proof import _produced
+from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.producers import Away, Invalid, NotAllowed, Publisher
 from mnemolog.projections.redis_store.client import Wire
-from mnemolog.runtime.cli import main
-from mnemolog.runtime.commands.audit.proof import _produced
 from mnemolog.runtime.distributed.clients import redis
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import kafka_options

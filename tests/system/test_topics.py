@@ -11,9 +11,9 @@ from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.admin import client as admin_client
 from aiokafka.protocol.metadata import MetadataRequest
 
+from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import TOPICS
-from mnemolog.runtime.cli import main
 from mnemolog.runtime.distributed.clients import prepare_client
 from mnemolog.runtime.settings.settings import BadConfiguration
 from mnemolog.workers.log.kafka import KafkaLog

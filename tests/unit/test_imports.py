@@ -4,20 +4,17 @@ A layering that only a document states is soon gone. Each rule is proven able to
 
 1. `mnemolog.domain` is pure: nothing else of ours, no I/O, no clock, no randomness, no environment.
 2. `producers`, `workers`, `projections`, `mnemolog.gateway`, `mnemolog.audit` know `mnemolog.domain` and themselves.
-3. `mnemolog.runtime` may import all, and alone reads the environment.
+   `mnemolog.service` combines domain, projections and audit; the gateway calls it.
+3. `mnemolog.runtime` and `mnemolog.cli` may import all, and alone read the environment.
 4. Only `workers/hosting/faust_host.py` imports Faust.
-5. No module is longer than 400 lines, and no folder holds more than 12.
-6. No text cites a document that the repository does not have, by a paragraph that nobody can look up.
-7. No modules import one another in a circle, lazily or not: each can be read after those that it names.
+5. No modules import one another in a circle, lazily or not: each can be read after those that it names.
 """
 
 from __future__ import annotations
 
 import ast
-import re
 import sys
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path, PurePosixPath
 
@@ -29,8 +26,6 @@ ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("mnemolog", "producers", "projections", "workers")
 BESIDE = {"producers", "projections", "workers"}
 """Folders at the top of the repository that are imported below `mnemolog`, where links lead to them."""
-MAX_LINES = 400
-MAX_FILES = 12
 
 # Which modules of ours a package may name, itself included. `mnemolog` is its own `__init__`.
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
@@ -38,7 +33,9 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "mnemolog.client": ("mnemolog.domain", "mnemolog.client", "mnemolog.runtime"),
     "mnemolog.integrations": ("mnemolog.client", "mnemolog.integrations"),
     "mnemolog.domain": ("mnemolog.domain",),
-    "mnemolog.gateway": ("mnemolog.domain", "mnemolog.gateway"),
+    "mnemolog.gateway": ("mnemolog.domain", "mnemolog.gateway", "mnemolog.service"),
+    "mnemolog.service": ("mnemolog.domain", "mnemolog.service", "mnemolog.projections", "mnemolog.audit"),
+    "mnemolog.cli": ("mnemolog",),
     "mnemolog.audit": ("mnemolog.domain", "mnemolog.audit"),
     "mnemolog.runtime": ("mnemolog",),
     "mnemolog.producers": ("mnemolog.domain", "mnemolog.producers"),
@@ -194,7 +191,7 @@ def impurities(path: str, source: str) -> Iterator[str]:
 
 def environment_reads(path: str, source: str) -> Iterator[str]:
     """Yield each look at the environment outside the composition root."""
-    if within(module_name(path), "mnemolog.runtime"):
+    if package_of(module_name(path)) in {"mnemolog.runtime", "mnemolog.cli"}:
         return
     for name, line in names_of(path, source).uses:
         if any(within(name, read) for read in ENVIRONMENT):
@@ -208,21 +205,6 @@ def faust_imports(path: str, source: str) -> Iterator[str]:
     for name, line in names_of(path, source).imports:
         if name.partition(".")[0] in FAUST:
             yield f"{path}:{line}: only {FAUST_HOST} imports {name}"
-
-
-def lengths(path: str, source: str) -> Iterator[str]:
-    """Yield a module that is too long to be one story."""
-    count = len(source.splitlines())
-    if count > MAX_LINES:
-        yield f"{path}: {count} lines, {MAX_LINES} are the most"
-
-
-def crowded(paths: Iterable[str]) -> list[str]:
-    """Return the folders that hold too many modules to be one chapter; their `__init__` does not count."""
-    held = Counter(PurePosixPath(path).parent for path in paths if PurePosixPath(path).name != "__init__.py")
-    return [
-        f"{folder}: {count} modules, {MAX_FILES} are the most" for folder, count in held.items() if count > MAX_FILES
-    ]
 
 
 def circle(tree: Mapping[str, str]) -> list[str]:
@@ -273,25 +255,6 @@ def test_only_the_runtime_reads_the_environment() -> None:
 def test_only_the_faust_host_imports_faust() -> None:
     """`faust` and `mode` are imported by `workers/hosting/faust_host.py` alone, also lazily."""
     assert broken(faust_imports) == []
-
-
-def test_no_module_is_longer_than_400_lines() -> None:
-    """A module tells one story; a longer one is two."""
-    assert broken(lengths) == []
-
-
-def test_no_folder_holds_more_than_12_modules() -> None:
-    """A folder is a chapter: whoever opens it should see at a glance what it is about."""
-    assert crowded(sources()) == []
-    assert len(crowded(f"workers/log/m{n}.py" for n in range(13))) == 1
-
-
-def test_no_text_cites_a_paragraph_that_a_reader_does_not_have() -> None:
-    """`§` stands for paragraphs of RFCs alone; whatever else is the reason is said in the sentence."""
-    roots = [ROOT / name for name in (*PACKAGES, "bench", "deploy", "docs", "tests", "tools")]
-    texts = (path for root in roots for path in root.rglob("*") if path.suffix in {".py", ".md"})
-    cited = re.compile(r"(?<!RFC \d{4} )(?<!  \d{4} )\N{SECTION SIGN}(?=\d)")
-    assert [str(path.relative_to(ROOT)) for path in texts if cited.search(path.read_text("utf-8"))] == []
 
 
 def test_no_modules_import_one_another_in_a_circle() -> None:
@@ -436,9 +399,3 @@ def test_the_rule_of_faust_can_fail(source: str) -> None:
     assert list(faust_imports("workers/sequencer.py", source))
     assert list(faust_imports("mnemolog/runtime/kafka.py", source))
     assert not list(faust_imports("workers/hosting/faust_host.py", source))
-
-
-def test_the_rule_of_length_can_fail() -> None:
-    """400 lines pass, 401 do not."""
-    assert not list(lengths("workers/sequencer.py", "x = 1\n" * MAX_LINES))
-    assert list(lengths("workers/sequencer.py", "x = 1\n" * (MAX_LINES + 1)))

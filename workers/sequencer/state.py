@@ -1,6 +1,6 @@
 """The state of one partition: recent changes in memory, the rest in a snapshot that can be rebuilt.
 
-1. Decisions read it through the port `Seen`, and `apply` changes it; nothing else touches it.
+1. Decisions read it through the port `StateReader`, and `apply` changes it; nothing else touches it.
 2. Changes since the last save are in memory. Everything else is read from the snapshot, and streams are cached.
 3. It contains no text of a caller. Where decisions only compare texts, it has a 16-byte HMAC under a random key of the
    snapshot.

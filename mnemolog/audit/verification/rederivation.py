@@ -19,7 +19,7 @@ from functools import lru_cache
 from typing import Protocol
 
 from mnemolog.audit.log_reader import Differences, Facts, pages
-from mnemolog.domain.aggregates.state import Delta, Seen
+from mnemolog.domain.aggregates.state import Delta, StateReader
 from mnemolog.domain.codec import decode_command, decode_fact
 from mnemolog.domain.decider import Sealed, decide
 from mnemolog.domain.erasure.ranges import Erased
@@ -36,7 +36,7 @@ _SAVE_AT = 20_000
 """Rarely, so that a stream that changes twice is saved once; but unsaved state stays below about 30 MB."""
 
 
-class FoldedState(Seen, Protocol):
+class FoldedState(StateReader, Protocol):
     """A state that facts are folded into. `save` may move changes to where they need less memory."""
 
     def expect(self, commands: Sequence[tuple[int, str]]) -> None:

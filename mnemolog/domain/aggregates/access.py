@@ -16,7 +16,7 @@ from typing import Annotated, Any, ClassVar, Literal, get_args
 
 from pydantic import Field
 
-from mnemolog.domain.aggregates.state import AccessState, Case, Decision, Delta, Draft, Seen
+from mnemolog.domain.aggregates.state import AccessState, Decision, DecisionContext, Delta, Draft, StateReader
 from mnemolog.domain.integrity.signatures import RESERVED
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
@@ -258,7 +258,7 @@ def token_rights(user: str | None, roles: Iterable[str]) -> frozenset[Right]:
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def evolve(seen: Seen, state: AccessState | None, fact: Fact, delta: Delta) -> AccessState:
+def evolve(seen: StateReader, state: AccessState | None, fact: Fact, delta: Delta) -> AccessState:
     """Return the credentials after one more fact."""
     del seen, delta
     state = state or AccessState()
@@ -279,7 +279,7 @@ def evolve(seen: Seen, state: AccessState | None, fact: Fact, delta: Delta) -> A
             return state
 
 
-def credential_mark(seen: Seen, payload: Payload) -> bytes:
+def credential_mark(seen: StateReader, payload: Payload) -> bytes:
     """Return the mark of the credential that a fact is about, empty for other facts."""
     if not payload.TYPE.startswith("access."):  # called for every fact, and very few are about a credential
         return b""
@@ -300,7 +300,7 @@ def credential_mark(seen: Seen, payload: Payload) -> bytes:
 _AboutOne = CreateClient | RevokeClient | CreateToken | RevokeToken | CreateKey | RevokeKey
 
 
-def target_mark(seen: Seen, command: _AboutOne) -> bytes:
+def target_mark(seen: StateReader, command: _AboutOne) -> bytes:
     """Return the mark of the credential that a command is about; a repeated command must be about the same one."""
     match command:
         case CreateClient(target=to) | RevokeClient(target=to):
@@ -311,7 +311,7 @@ def target_mark(seen: Seen, command: _AboutOne) -> bytes:
             return seen.mark("key", to.key)
 
 
-def create_client(seen: Seen, case: Case, command: CreateClient) -> Decision:
+def create_client(seen: StateReader, case: DecisionContext, command: CreateClient) -> Decision:
     """A client id is unique among the tenant's live clients."""
     target = command.target
     if target.client in _state(seen, case).clients:
@@ -320,14 +320,14 @@ def create_client(seen: Seen, case: Case, command: CreateClient) -> Decision:
     return [_draft(case, payload, part=0)]
 
 
-def revoke_client(seen: Seen, case: Case, command: RevokeClient) -> Decision:
+def revoke_client(seen: StateReader, case: DecisionContext, command: RevokeClient) -> Decision:
     """Only what is valid can be revoked."""
     if command.target.client not in _state(seen, case).clients:
         return Rejected(Reason.NOT_FOUND, "there is no client with this id")
     return [_draft(case, ClientRevoked(client=command.target.client))]
 
 
-def create_token(seen: Seen, case: Case, command: CreateToken) -> Decision:
+def create_token(seen: StateReader, case: DecisionContext, command: CreateToken) -> Decision:
     """A token id is unique among the tenant's live tokens."""
     target = command.target
     if target.token in _state(seen, case).tokens:
@@ -336,14 +336,14 @@ def create_token(seen: Seen, case: Case, command: CreateToken) -> Decision:
     return [_draft(case, payload, part=0)]
 
 
-def revoke_token(seen: Seen, case: Case, command: RevokeToken) -> Decision:
+def revoke_token(seen: StateReader, case: DecisionContext, command: RevokeToken) -> Decision:
     """Only what is valid can be revoked."""
     if command.target.token not in _state(seen, case).tokens:
         return Rejected(Reason.NOT_FOUND, "there is no token with this id")
     return [_draft(case, TokenRevoked(token=command.target.token))]
 
 
-def create_key(seen: Seen, case: Case, command: CreateKey) -> Decision:
+def create_key(seen: StateReader, case: DecisionContext, command: CreateKey) -> Decision:
     """A key id is unique among the tenant's live keys; no key is an operator's, a worker's or a gateway's actor."""
     target, (part,) = command.target, command.parts
     if target.key in _state(seen, case).keys:
@@ -353,17 +353,17 @@ def create_key(seen: Seen, case: Case, command: CreateKey) -> Decision:
     return [_draft(case, KeyCreated(key=target.key, public_key=target.public_key, **sent(part)), part=0)]
 
 
-def revoke_key(seen: Seen, case: Case, command: RevokeKey) -> Decision:
+def revoke_key(seen: StateReader, case: DecisionContext, command: RevokeKey) -> Decision:
     """Only what is valid can be revoked."""
     if command.target.key not in _state(seen, case).keys:
         return Rejected(Reason.NOT_FOUND, "there is no key with this id")
     return [_draft(case, KeyRevoked(key=command.target.key))]
 
 
-def _draft(case: Case, payload: Payload, part: int | None = None) -> Draft:
+def _draft(case: DecisionContext, payload: Payload, part: int | None = None) -> Draft:
     return Draft(single(case.tenant, "access"), "access", payload, part)
 
 
-def _state(seen: Seen, case: Case) -> AccessState:
+def _state(seen: StateReader, case: DecisionContext) -> AccessState:
     found = seen.stream(single(case.tenant, "access"))
     return found.body if found and isinstance(found.body, AccessState) else AccessState()

@@ -22,7 +22,7 @@ from mnemolog.domain.aggregates import memory, message
 from mnemolog.domain.aggregates.session import EventDeleted, SessionDeleted, executed, no_session, readable, sequence_of
 from mnemolog.domain.aggregates.session_commands import SessionTarget
 from mnemolog.domain.aggregates.space import SpaceDeleted, no_space
-from mnemolog.domain.aggregates.state import Case, Decision, Draft, Seen, SessionState, SpaceState
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, SessionState, SpaceState, StateReader
 from mnemolog.domain.aggregates.strategy import ExtractionCompleted, StrategyKind, StrategyRearmed, deadline, hides
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.schema import Command, Id, Target
@@ -56,7 +56,7 @@ class CompleteExtraction(Command):
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
-def execute(seen: Seen, case: Case, command: ExecuteStrategy) -> Decision:
+def execute(seen: StateReader, case: DecisionContext, command: ExecuteStrategy) -> Decision:
     """Execute what is due, by the log's own time and not before the proposal's."""
     kind = command.target.type
     name = stream(case.tenant, "session", command.target.session)
@@ -74,7 +74,7 @@ def execute(seen: Seen, case: Case, command: ExecuteStrategy) -> Decision:
     return [Draft(name, command.target.session, payload)]
 
 
-def complete(seen: Seen, case: Case, command: CompleteExtraction) -> Decision:
+def complete(seen: StateReader, case: DecisionContext, command: CompleteExtraction) -> Decision:
     """Record that a due extraction of memories is done; a second time is rejected."""
     state = readable(seen, case, command.target)
     if isinstance(state, Rejected):
@@ -105,7 +105,7 @@ class ExpireRecord(Command):
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
-def expire(seen: Seen, case: Case, command: ExpireRecord) -> Decision:
+def expire(seen: StateReader, case: DecisionContext, command: ExpireRecord) -> Decision:
     """Erase the record if it was created before the cutoff, and the cutoff has come."""
     target = command.target
     if target.kind == "memory":
@@ -121,7 +121,7 @@ def expire(seen: Seen, case: Case, command: ExpireRecord) -> Decision:
     return _kept(case, written[0].time, target.cutoff) or [message.purged(seen, case, name, written)]
 
 
-def _kept(case: Case, created: int, cutoff: int) -> Rejected | None:
+def _kept(case: DecisionContext, created: int, cutoff: int) -> Rejected | None:
     if created < cutoff <= case.at:
         return None
     detail = f"this was created at {to_text(created)}; a cutoff of {to_text(cutoff)} does not reach it"
@@ -144,7 +144,7 @@ class Hide(Command):
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
-def hide(seen: Seen, case: Case, command: Hide) -> Decision:
+def hide(seen: StateReader, case: DecisionContext, command: Hide) -> Decision:
     """Hide a space, session or event; one that readers cannot see is rejected as not found."""
     kind, identifier, chosen = command.target.kind, command.target.id, command.target.entry
     name = stream(case.tenant, kind, identifier)
@@ -160,6 +160,6 @@ def hide(seen: Seen, case: Case, command: Hide) -> Decision:
     return [Draft(name, chosen, EventDeleted())] if token is not None and token.live else no_session()
 
 
-def _shown(seen: Seen, name: str, state: SessionState) -> bool:
+def _shown(seen: StateReader, name: str, state: SessionState) -> bool:
     space = seen.stream(stream(tenant_of(name), "space", state.space))
     return not state.deleted and space is not None and isinstance(space.body, SpaceState) and not space.body.deleted

@@ -14,7 +14,16 @@ from typing import Annotated, ClassVar, Self
 
 from pydantic import Field, model_validator
 
-from mnemolog.domain.aggregates.state import Case, Decision, Delta, Draft, Ended, MemoryState, Owned, Seen
+from mnemolog.domain.aggregates.state import (
+    Decision,
+    DecisionContext,
+    Delta,
+    Draft,
+    Ended,
+    MemoryState,
+    Owned,
+    StateReader,
+)
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
@@ -141,7 +150,7 @@ class MemoryErased(ranges.Erased):
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def evolve(seen: Seen, state: MemoryState | None, fact: Fact, delta: Delta) -> MemoryState | Ended:
+def evolve(seen: StateReader, state: MemoryState | None, fact: Fact, delta: Delta) -> MemoryState | Ended:
     """Return the memory after one more fact. Earlier facts may be missing; the state is empty at first."""
     # A second `MemoryAdded` is of an id made twice: its command was repeated behind the window, by a clock set back.
     if state and state.owner and isinstance(fact.payload, MemoryAdded | MemoryDeleted | MemoryErased):
@@ -166,12 +175,12 @@ def evolve(seen: Seen, state: MemoryState | None, fact: Fact, delta: Delta) -> M
             return state or MemoryState()
 
 
-def owner_mark(seen: Seen, tenant: str, agent: str, invoker: str) -> bytes:
+def owner_mark(seen: StateReader, tenant: str, agent: str, invoker: str) -> bytes:
     """Return the keyed hash that stands for an agent and invoker in the state."""
     return seen.mark("owner", tenant, agent, invoker)
 
 
-def key_mark(seen: Seen, tenant: str, agent: str, invoker: str, key: str) -> bytes:
+def key_mark(seen: StateReader, tenant: str, agent: str, invoker: str, key: str) -> bytes:
     """Return the mark of a memory's key."""
     return seen.mark("memory", tenant, agent, invoker, key)
 
@@ -179,7 +188,7 @@ def key_mark(seen: Seen, tenant: str, agent: str, invoker: str, key: str) -> byt
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-def add(seen: Seen, case: Case, command: AddMemory) -> Decision:
+def add(seen: StateReader, case: DecisionContext, command: AddMemory) -> Decision:
     """Add a memory. It is never rejected, as each memory has an id and a stream of its own."""
     del seen
     identifier = case.new_id(0)
@@ -187,7 +196,7 @@ def add(seen: Seen, case: Case, command: AddMemory) -> Decision:
     return [Draft(stream(case.tenant, "memory", identifier), identifier, payload, part=0)]
 
 
-def put(seen: Seen, case: Case, command: PutMemory) -> Decision:
+def put(seen: StateReader, case: DecisionContext, command: PutMemory) -> Decision:
     """Replace text and metadata of the memory with this key, or add a new one."""
     target, (new,) = command.target, command.parts
     # There can be several only while an erasure of the owner is not finished.
@@ -202,7 +211,7 @@ def put(seen: Seen, case: Case, command: PutMemory) -> Decision:
     return [Draft(stream(case.tenant, "memory", identifier), identifier, payload, part=0)]
 
 
-def lost_update(seen: Seen, name: str | None, expected: int | None) -> Rejected | None:
+def lost_update(seen: StateReader, name: str | None, expected: int | None) -> Rejected | None:
     """Return a rejection if the memory's version is not the expected one; `name` is None if there is no memory."""
     found = seen.stream(name) if name else None
     version = found.head.version if found else 0
@@ -213,7 +222,7 @@ def lost_update(seen: Seen, name: str | None, expected: int | None) -> Rejected 
     return Rejected(Reason.VERSION_MISMATCH, detail, own_id(name) if name else None)
 
 
-def update(seen: Seen, case: Case, command: UpdateMemory) -> Decision:
+def update(seen: StateReader, case: DecisionContext, command: UpdateMemory) -> Decision:
     """Replace the given fields. The last writer wins, unless the command names an expected version."""
     name = stream(case.tenant, "memory", command.target.memory)
     if live(seen, name) is None:
@@ -223,7 +232,7 @@ def update(seen: Seen, case: Case, command: UpdateMemory) -> Decision:
     return [Draft(name, command.target.memory, MemoryUpdated(**sent(command.parts[0])), part=0)]
 
 
-def delete(seen: Seen, case: Case, command: DeleteMemory) -> Decision:
+def delete(seen: StateReader, case: DecisionContext, command: DeleteMemory) -> Decision:
     """Erase at once what fits into one command; hide the rest first."""
     name = stream(case.tenant, "memory", command.target.memory)
     if live(seen, name) is None:
@@ -231,14 +240,14 @@ def delete(seen: Seen, case: Case, command: DeleteMemory) -> Decision:
     return lost_update(seen, name, command.target.expected) or purge(seen, case, name)
 
 
-def purge(seen: Seen, case: Case, name: str) -> Decision:
+def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
     """Erase a live memory, or hide it if it has too many facts for one command."""
     if not ranges.reach(seen, name, None)[1]:
         return [Draft(name, own_id(name), MemoryDeleted())]
     return [purged(seen, case, name)[0]]
 
 
-def erase(seen: Seen, case: Case, command: ranges.EraseRange) -> Decision:
+def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of a hidden memory."""
     name = stream(case.tenant, "memory", command.target.id)
     found = seen.stream(name)
@@ -249,7 +258,7 @@ def erase(seen: Seen, case: Case, command: ranges.EraseRange) -> Decision:
     return [purged(seen, case, name, ranges.room(command.target))[0]]
 
 
-def purged(seen: Seen, case: Case, name: str, room: int | None = None) -> tuple[Draft, int]:
+def purged(seen: StateReader, case: DecisionContext, name: str, room: int | None = None) -> tuple[Draft, int]:
     """Return the draft that erases a memory's first facts, at most `room` if given, and their number."""
     written, all_of_it = ranges.reach(seen, name, None)
     some = written[:room]
@@ -257,7 +266,7 @@ def purged(seen: Seen, case: Case, name: str, room: int | None = None) -> tuple[
     return Draft(name, own_id(name), MemoryErased(took=ranges.took(seen, case, some), ended=ended)), len(some)
 
 
-def live(seen: Seen, name: str) -> MemoryState | None:
+def live(seen: StateReader, name: str) -> MemoryState | None:
     """Return the state of a memory that readers can see, else None."""
     found = seen.stream(name)
     if found is None or not isinstance(found.body, MemoryState) or found.body.deleted:

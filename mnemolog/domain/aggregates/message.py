@@ -15,7 +15,17 @@ from typing import Annotated, Any, ClassVar, Literal
 from pydantic import Field
 
 from mnemolog.domain.aggregates.memory import owner_mark
-from mnemolog.domain.aggregates.state import Case, Decision, Delta, Draft, Ended, GroupState, Owned, Seen, Written
+from mnemolog.domain.aggregates.state import (
+    Decision,
+    DecisionContext,
+    Delta,
+    Draft,
+    Ended,
+    GroupState,
+    Owned,
+    StateReader,
+    Written,
+)
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
@@ -111,7 +121,7 @@ class MessageErased(ranges.Erased):
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def evolve(seen: Seen, state: GroupState | None, fact: Fact, delta: Delta) -> GroupState | Ended:
+def evolve(seen: StateReader, state: GroupState | None, fact: Fact, delta: Delta) -> GroupState | Ended:
     """Return the group after one more fact, and index its name and the message's id."""
     state = state or GroupState()
     match fact.payload:
@@ -136,7 +146,7 @@ def evolve(seen: Seen, state: GroupState | None, fact: Fact, delta: Delta) -> Gr
             return state
 
 
-def name_mark(seen: Seen, tenant: str, agent: str, invoker: str, group: str) -> bytes:
+def name_mark(seen: StateReader, tenant: str, agent: str, invoker: str, group: str) -> bytes:
     """Return the mark of a conversation's name."""
     return seen.mark("group", tenant, agent, invoker, group)
 
@@ -154,7 +164,7 @@ def message_of(subject: str) -> str:
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-def add(seen: Seen, case: Case, command: AddMessage | AddMessages) -> Decision:
+def add(seen: StateReader, case: DecisionContext, command: AddMessage | AddMessages) -> Decision:
     """Number the messages after the last one that their group ever had."""
     target = command.target
     name = group_of(seen, case, target)
@@ -168,7 +178,7 @@ def add(seen: Seen, case: Case, command: AddMessage | AddMessages) -> Decision:
     ]
 
 
-def delete_all(seen: Seen, case: Case, command: DeleteConversation) -> Decision:
+def delete_all(seen: StateReader, case: DecisionContext, command: DeleteConversation) -> Decision:
     """Erase the messages of a conversation, as many as one command may erase."""
     name = group_of(seen, case, command.target)
     found = seen.stream(name) if name else None
@@ -180,12 +190,12 @@ def delete_all(seen: Seen, case: Case, command: DeleteConversation) -> Decision:
     return [purged(seen, case, name, written)]
 
 
-def group_of(seen: Seen, case: Case, talk: Conversation) -> str | None:
+def group_of(seen: StateReader, case: DecisionContext, talk: Conversation) -> str | None:
     """Return the stream of a conversation, None where it has no message."""
     return seen.key(name_mark(seen, case.tenant, talk.agent, talk.invoker, talk.group))
 
 
-def delete(seen: Seen, case: Case, command: DeleteMessage) -> Decision:
+def delete(seen: StateReader, case: DecisionContext, command: DeleteMessage) -> Decision:
     """Erase one message: a single fact, as messages are never updated."""
     found = readable(seen, case, command.target.message)
     if found is None:
@@ -194,7 +204,7 @@ def delete(seen: Seen, case: Case, command: DeleteMessage) -> Decision:
     return [purged(seen, case, name, written)]
 
 
-def readable(seen: Seen, case: Case, message: str) -> tuple[str, Sequence[Written]] | None:
+def readable(seen: StateReader, case: DecisionContext, message: str) -> tuple[str, Sequence[Written]] | None:
     """Return a visible message's stream and its facts, as erasing it needs them; else None."""
     name = seen.group_of(message)
     found = seen.stream(name) if name and tenant_of(name) == case.tenant else None
@@ -204,7 +214,7 @@ def readable(seen: Seen, case: Case, message: str) -> tuple[str, Sequence[Writte
     return None if ranges.is_erased(seen, found.body.owner, written[0].ordinal) else (name, written)
 
 
-def purged(seen: Seen, case: Case, name: str, written: Sequence[Written]) -> Draft:
+def purged(seen: StateReader, case: DecisionContext, name: str, written: Sequence[Written]) -> Draft:
     """Return the draft that erases some messages of a group."""
     found = seen.stream(name)
     state = found.body if found and isinstance(found.body, GroupState) else GroupState()

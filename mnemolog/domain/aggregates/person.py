@@ -15,7 +15,16 @@ from typing import Annotated, ClassVar
 from pydantic import Field
 
 from mnemolog.domain.aggregates.memory import owner_mark
-from mnemolog.domain.aggregates.state import Case, Decision, Delta, Draft, Ended, Owned, PersonState, Seen
+from mnemolog.domain.aggregates.state import (
+    Decision,
+    DecisionContext,
+    Delta,
+    Draft,
+    Ended,
+    Owned,
+    PersonState,
+    StateReader,
+)
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import SLOTS
@@ -116,12 +125,12 @@ class PersonErased(ranges.Erased):
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def held(seen: Seen, slot: int, mark: bytes = b"") -> bytes:
+def held(seen: StateReader, slot: int, mark: bytes = b"") -> bytes:
     """Return the mark by which the state finds a slot's holds: those on one person's mark, or all if none is given."""
     return seen.mark("held", str(slot), mark.hex())
 
 
-def evolve(seen: Seen, state: PersonState | None, fact: Fact, delta: Delta) -> PersonState | Ended:
+def evolve(seen: StateReader, state: PersonState | None, fact: Fact, delta: Delta) -> PersonState | Ended:
     """Return the state after one more fact, and index the person of a hold."""
     match fact.payload:
         case PersonHeld() as said:
@@ -139,7 +148,7 @@ def evolve(seen: Seen, state: PersonState | None, fact: Fact, delta: Delta) -> P
             return state or PersonState()
 
 
-def _marks(seen: Seen, tenant: str, said: PersonHeld) -> Iterator[bytes]:
+def _marks(seen: StateReader, tenant: str, said: PersonHeld) -> Iterator[bytes]:
     yield b""
     yield seen.mark("user", tenant, said.user)
     yield seen.mark("participant", said.user)
@@ -150,14 +159,14 @@ def _marks(seen: Seen, tenant: str, said: PersonHeld) -> Iterator[bytes]:
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-def erase(seen: Seen, case: Case, command: ErasePerson) -> Decision:
+def erase(seen: StateReader, case: DecisionContext, command: ErasePerson) -> Decision:
     """Record that a person is to be erased, unless a legal hold forbids it."""
     if seen.owned(held(seen, case.slot, seen.mark("user", case.tenant, command.target.user)), 1):
         return is_held()
     return [_begun(case, PersonErasing(user=command.target.user, things=command.parts[0].things))]
 
 
-def hold(seen: Seen, case: Case, command: HoldPerson) -> Decision:
+def hold(seen: StateReader, case: DecisionContext, command: HoldPerson) -> Decision:
     """Record a hold, also if there is one already, as agents may have stored more data since then."""
     del seen
     (part,) = command.parts
@@ -165,7 +174,7 @@ def hold(seen: Seen, case: Case, command: HoldPerson) -> Decision:
     return [_begun(case, payload)]
 
 
-def close(seen: Seen, case: Case, command: ClosePerson) -> Decision:
+def close(seen: StateReader, case: DecisionContext, command: ClosePerson) -> Decision:
     """End a hold or an erasure, and erase the fact that names the person."""
     name = stream(case.tenant, "person", command.target.id)
     found = seen.stream(name)
@@ -182,6 +191,6 @@ def is_held() -> Rejected:
     return Rejected(Reason.HELD, detail)
 
 
-def _begun(case: Case, payload: Payload) -> Draft:
+def _begun(case: DecisionContext, payload: Payload) -> Draft:
     identifier = case.new_id(0)
     return Draft(stream(case.tenant, "person", identifier), identifier, payload)

@@ -9,7 +9,7 @@ from typing import Annotated, ClassVar, Self
 
 from pydantic import Field, model_validator
 
-from mnemolog.domain.aggregates.state import Case, Decision, Delta, Draft, PolicyState, Seen
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Delta, Draft, PolicyState, StateReader
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import Command, Part, Payload, Target, sent
 from mnemolog.domain.values.streams import single
@@ -53,14 +53,14 @@ class RetentionSet(Payload):
     usage_log_days: int | None = None
 
 
-def evolve(seen: Seen, state: PolicyState | None, fact: Fact, delta: Delta) -> PolicyState:
+def evolve(seen: StateReader, state: PolicyState | None, fact: Fact, delta: Delta) -> PolicyState:
     """Return the policy after one more fact."""
     del seen, delta
     state = state or PolicyState()
     return state._replace(**sent(fact.payload)) if isinstance(fact.payload, RetentionSet) else state
 
 
-def set_retention(seen: Seen, case: Case, command: SetRetention) -> Decision:
+def set_retention(seen: StateReader, case: DecisionContext, command: SetRetention) -> Decision:
     """Set what was given; any value may follow any other."""
     del seen
     return [Draft(single(case.tenant, "policy"), "policy", RetentionSet(**sent(command.parts[0])), part=0)]

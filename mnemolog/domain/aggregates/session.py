@@ -26,7 +26,17 @@ from mnemolog.domain.aggregates.session_commands import (
     UpdateSession,
 )
 from mnemolog.domain.aggregates.space import free, inside, no_space, readable_space
-from mnemolog.domain.aggregates.state import Case, Decision, Delta, Draft, Ended, EventToken, Owned, Seen, SessionState
+from mnemolog.domain.aggregates.state import (
+    Decision,
+    DecisionContext,
+    Delta,
+    Draft,
+    Ended,
+    EventToken,
+    Owned,
+    SessionState,
+    StateReader,
+)
 from mnemolog.domain.aggregates.strategy import ExtractionCompleted, StrategyRearmed, counted, default, folded, refusal
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
@@ -130,7 +140,7 @@ def sequence_of(subject: str) -> int:
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def evolve(seen: Seen, state: SessionState | None, fact: Fact, delta: Delta) -> SessionState | Ended:
+def evolve(seen: StateReader, state: SessionState | None, fact: Fact, delta: Delta) -> SessionState | Ended:
     """Return the session after one more fact, and index its deduplication key and its events' tokens."""
     state = state or SessionState()
     match fact.payload:
@@ -170,7 +180,7 @@ def evolve(seen: Seen, state: SessionState | None, fact: Fact, delta: Delta) -> 
             return state
 
 
-def _evolve_event(seen: Seen, state: SessionState, fact: Fact, delta: Delta) -> SessionState:
+def _evolve_event(seen: StateReader, state: SessionState, fact: Fact, delta: Delta) -> SessionState:
     sequence = sequence_of(fact.subject)
     if isinstance(fact.payload, EventAppended):
         tokens = fact.payload.tokens
@@ -195,7 +205,7 @@ def _evolve_event(seen: Seen, state: SessionState, fact: Fact, delta: Delta) -> 
 
 
 def _evolve_erased(
-    seen: Seen, state: SessionState, fact: Fact, erased: SessionErased, delta: Delta
+    seen: StateReader, state: SessionState, fact: Fact, erased: SessionErased, delta: Delta
 ) -> SessionState | Ended:
     for gone in erased.took:
         if gone.subject.startswith("event/"):
@@ -219,14 +229,14 @@ def _evolve_erased(
     )
 
 
-def _key_mark(seen: Seen, space: str, key: str | None) -> bytes:
+def _key_mark(seen: StateReader, space: str, key: str | None) -> bytes:
     return seen.mark("session", space, key) if key is not None else b""
 
 
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-def create(seen: Seen, case: Case, command: CreateSession) -> Decision:
+def create(seen: StateReader, case: DecisionContext, command: CreateSession) -> Decision:
     """Create a session in a space of the caller; no other live session of the space may have its deduplication key."""
     (new,) = command.parts
     if not readable_space(seen, case, command.target):
@@ -244,7 +254,7 @@ def create(seen: Seen, case: Case, command: CreateSession) -> Decision:
     return [Draft(stream(case.tenant, "session", identifier), identifier, payload, part=0)]
 
 
-def update(seen: Seen, case: Case, command: UpdateSession) -> Decision:
+def update(seen: StateReader, case: DecisionContext, command: UpdateSession) -> Decision:
     """Change a session if its version is the expected one; each accepted change makes the version one higher."""
     (change,) = command.parts
     state = readable(seen, case, command.target)
@@ -264,7 +274,7 @@ def update(seen: Seen, case: Case, command: UpdateSession) -> Decision:
     return [draft, *executed(name, counted(state, state.events, state.tokens))]
 
 
-def delete(seen: Seen, case: Case, command: DeleteSession) -> Decision:
+def delete(seen: StateReader, case: DecisionContext, command: DeleteSession) -> Decision:
     """Hide a session by one fact, even if it has many events."""
     state = readable(seen, case, command.target)
     if isinstance(state, Rejected):
@@ -272,7 +282,7 @@ def delete(seen: Seen, case: Case, command: DeleteSession) -> Decision:
     return [Draft(_stream(case, command.target), command.target.session, SessionDeleted())]
 
 
-def append(seen: Seen, case: Case, command: AppendEvents) -> Decision:
+def append(seen: StateReader, case: DecisionContext, command: AppendEvents) -> Decision:
     """Append all events with consecutive sequence ids, or none of them."""
     state = readable(seen, case, command.target)
     if isinstance(state, Rejected):
@@ -285,7 +295,7 @@ def append(seen: Seen, case: Case, command: AppendEvents) -> Decision:
     return drafts + executed(name, counted(state, state.events + len(drafts), state.tokens + sum(tokens)))
 
 
-def change_events(seen: Seen, case: Case, command: UpdateEvents) -> Decision:
+def change_events(seen: StateReader, case: DecisionContext, command: UpdateEvents) -> Decision:
     """Change all events or none of them; each must still have the token that the caller saw."""
     state = readable(seen, case, command.target)
     if isinstance(state, Rejected):
@@ -304,7 +314,7 @@ def change_events(seen: Seen, case: Case, command: UpdateEvents) -> Decision:
     return drafts + executed(name, counted(state, state.events, state.tokens + more))
 
 
-def delete_event(seen: Seen, case: Case, command: DeleteEvent) -> Decision:
+def delete_event(seen: StateReader, case: DecisionContext, command: DeleteEvent) -> Decision:
     """Hide one event; its sequence id stays used."""
     state = readable(seen, case, command.target)
     if isinstance(state, Rejected):
@@ -324,11 +334,11 @@ def executed(name: str, kinds: Iterable[str]) -> list[Draft]:
     return drafts
 
 
-def _stream(case: Case, target: SessionTarget) -> str:
+def _stream(case: DecisionContext, target: SessionTarget) -> str:
     return stream(case.tenant, "session", target.session)
 
 
-def readable(seen: Seen, case: Case, target: SessionTarget) -> SessionState | Rejected:
+def readable(seen: StateReader, case: DecisionContext, target: SessionTarget) -> SessionState | Rejected:
     """Return the session if the caller owns its space and neither is hidden, otherwise a rejection."""
     if not readable_space(seen, case, target):
         return no_space()
@@ -340,7 +350,7 @@ def readable(seen: Seen, case: Case, target: SessionTarget) -> SessionState | Re
     return found.body
 
 
-def _foreign_emitter(seen: Seen, state: SessionState, emitters: Iterable[Emitter]) -> Rejected | None:
+def _foreign_emitter(seen: StateReader, state: SessionState, emitters: Iterable[Emitter]) -> Rejected | None:
     users = {emitter.id for emitter in emitters if emitter.type == "user"}
     if all(user is not None and seen.mark("participant", user) in state.participants for user in users):
         return None

@@ -12,7 +12,7 @@ from typing import Annotated, ClassVar, Self
 from pydantic import AfterValidator, Field, model_validator
 
 from mnemolog.domain.aggregates.session_commands import DeduplicationKey, Description, InSpace
-from mnemolog.domain.aggregates.state import Case, Decision, Delta, Draft, Ended, Seen, SpaceState
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Delta, Draft, Ended, SpaceState, StateReader
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
@@ -132,7 +132,7 @@ class SpaceErased(ranges.Erased):
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def evolve(seen: Seen, state: SpaceState | None, fact: Fact, delta: Delta) -> SpaceState | Ended:
+def evolve(seen: StateReader, state: SpaceState | None, fact: Fact, delta: Delta) -> SpaceState | Ended:
     """Return the space after one more fact, and index its deduplication key."""
     state = state or SpaceState()
     match fact.payload:
@@ -151,18 +151,18 @@ def evolve(seen: Seen, state: SpaceState | None, fact: Fact, delta: Delta) -> Sp
             return state
 
 
-def free(seen: Seen, key: bytes, fact: Fact, delta: Delta) -> None:
+def free(seen: StateReader, key: bytes, fact: Fact, delta: Delta) -> None:
     """Free a deduplication key, unless another space has it now: the fact that freed it may have been erased."""
     if key and seen.key(key) == own_id(fact.stream):
         delta.keys[key] = None
 
 
-def inside(seen: Seen, space: str) -> bytes:
+def inside(seen: StateReader, space: str) -> bytes:
     """Return the mark by which the state finds a space's sessions."""
     return seen.mark("inside", space)
 
 
-def key_mark(seen: Seen, tenant: str, user: str, key: str | None) -> bytes:
+def key_mark(seen: StateReader, tenant: str, user: str, key: str | None) -> bytes:
     """Return the mark of a space's deduplication key, empty if it has none."""
     return seen.mark("space", tenant, user, key) if key is not None else b""
 
@@ -170,7 +170,7 @@ def key_mark(seen: Seen, tenant: str, user: str, key: str | None) -> bytes:
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-def create(seen: Seen, case: Case, command: CreateSpace) -> Decision:
+def create(seen: StateReader, case: DecisionContext, command: CreateSpace) -> Decision:
     """Create a space; no other live space of the user may have its deduplication key."""
     (new,) = command.parts
     key = key_mark(seen, case.tenant, command.target.user, new.deduplication_key)
@@ -182,7 +182,7 @@ def create(seen: Seen, case: Case, command: CreateSpace) -> Decision:
     return [Draft(stream(case.tenant, "space", identifier), identifier, payload, part=0)]
 
 
-def update(seen: Seen, case: Case, command: UpdateSpace) -> Decision:
+def update(seen: StateReader, case: DecisionContext, command: UpdateSpace) -> Decision:
     """Change a space; the last writer of a field wins."""
     if not readable_space(seen, case, command.target):
         return no_space()
@@ -190,14 +190,14 @@ def update(seen: Seen, case: Case, command: UpdateSpace) -> Decision:
     return [Draft(stream(case.tenant, "space", command.target.space), command.target.space, payload, part=0)]
 
 
-def delete(seen: Seen, case: Case, command: DeleteSpace) -> Decision:
+def delete(seen: StateReader, case: DecisionContext, command: DeleteSpace) -> Decision:
     """Hide a space by one fact, even if it has many sessions."""
     if not readable_space(seen, case, command.target):
         return no_space()
     return [Draft(stream(case.tenant, "space", command.target.space), command.target.space, SpaceDeleted())]
 
 
-def readable_space(seen: Seen, case: Case, target: InSpace) -> bool:
+def readable_space(seen: StateReader, case: DecisionContext, target: InSpace) -> bool:
     """Tell whether a space exists and belongs to this user of this tenant."""
     found = seen.stream(stream(case.tenant, "space", target.space))
     if found is None or not isinstance(found.body, SpaceState) or found.body.deleted:

@@ -1,6 +1,6 @@
 """The types for `decide` and `evolve` of all aggregates: the state, a command's context, and the results.
 
-Both are pure functions. They read the state through `Seen`, which may be in memory or in a snapshot.
+Both are pure functions. They read the state through `StateReader`, which may be in memory or in a snapshot.
 """
 
 from __future__ import annotations
@@ -207,7 +207,7 @@ class Slot(NamedTuple):
     last: int
 
 
-class Seen(Protocol):
+class StateReader(Protocol):
     """The state, as `decide` and `evolve` read it."""
 
     def mark(self, *parts: str) -> bytes:
@@ -270,7 +270,7 @@ class Delta:
     owned: dict[tuple[bytes, int], Owned | None]
 
 
-class Case(NamedTuple):
+class DecisionContext(NamedTuple):
     """The context of a decision: the command, who sent it, the time (`at`, µs) and the rules."""
 
     id: str

@@ -10,7 +10,7 @@ from typing import Annotated, Any, ClassVar, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
-from mnemolog.domain.aggregates.state import Seen, SessionState, Strategy
+from mnemolog.domain.aggregates.state import SessionState, StateReader, Strategy
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import Rules
@@ -95,7 +95,7 @@ def default(rules: Rules) -> dict[str, Any]:
     return {"type": "soft_delete", "trigger": {"ttl": rules.default_ttl}}
 
 
-def folded(seen: Seen, strategies: Sequence[dict[str, Any]]) -> tuple[Strategy, ...]:
+def folded(seen: StateReader, strategies: Sequence[dict[str, Any]]) -> tuple[Strategy, ...]:
     """Return what the state stores of these strategies."""
     out = []
     for strategy in strategies:
@@ -135,7 +135,9 @@ def hides(state: SessionState, kind: str) -> bool:
     return any(s.hides for s in state.strategies if s.type == kind)
 
 
-def refusal(seen: Seen, state: SessionState | None, new: Sequence[dict[str, Any]], rules: Rules) -> Rejected | None:
+def refusal(
+    seen: StateReader, state: SessionState | None, new: Sequence[dict[str, Any]], rules: Rules
+) -> Rejected | None:
     """Return a rejection if these strategies cannot replace the session's: `never` is off, or one was executed."""
     wanted = folded(seen, new)
     had = state.strategies if state else ()

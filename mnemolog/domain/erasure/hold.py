@@ -9,7 +9,14 @@ from collections.abc import Iterator
 
 from mnemolog.domain.aggregates import maintenance, memory, message, session_commands, space
 from mnemolog.domain.aggregates.person import held, is_held
-from mnemolog.domain.aggregates.state import Case, GroupState, MemoryState, Seen, SessionState, SpaceState
+from mnemolog.domain.aggregates.state import (
+    DecisionContext,
+    GroupState,
+    MemoryState,
+    SessionState,
+    SpaceState,
+    StateReader,
+)
 from mnemolog.domain.erasure import owner, ranges
 from mnemolog.domain.values.outcomes import Rejected
 from mnemolog.domain.values.schema import Command
@@ -19,7 +26,7 @@ _SESSIONS = 10_000
 """The most sessions of a space that are searched for participants under a legal hold."""
 
 
-def refusal(seen: Seen, case: Case, command: Command) -> Rejected | None:
+def refusal(seen: StateReader, case: DecisionContext, command: Command) -> Rejected | None:
     """Return a rejection if the command deletes data under a legal hold, otherwise None."""
     about = _about(command)
     if about is None or not seen.owned(held(seen, case.slot), 1):
@@ -60,7 +67,7 @@ def _about(command: Command) -> tuple[str, str] | None:  # noqa: PLR0911 -- a ca
             return None
 
 
-def _marks(seen: Seen, case: Case, kind: str, identifier: str) -> Iterator[bytes]:
+def _marks(seen: StateReader, case: DecisionContext, kind: str, identifier: str) -> Iterator[bytes]:
     """Yield the marks of the people whose data it is: the owner, the user of a space, or participants."""
     name = seen.group_of(identifier) if kind == "message" else stream(case.tenant, kind, identifier)  # type: ignore[arg-type]
     found = seen.stream(name) if name else None

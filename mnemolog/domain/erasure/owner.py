@@ -14,7 +14,17 @@ from typing import Annotated, Any, ClassVar
 from pydantic import Field
 
 from mnemolog.domain.aggregates import memory, message
-from mnemolog.domain.aggregates.state import Case, Decision, Delta, Draft, Ended, Owned, OwnerState, Seen, Written
+from mnemolog.domain.aggregates.state import (
+    Decision,
+    DecisionContext,
+    Delta,
+    Draft,
+    Ended,
+    Owned,
+    OwnerState,
+    StateReader,
+    Written,
+)
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
@@ -63,7 +73,7 @@ def shown(row: Mapping[str, Any], hidden: ErasedBelow) -> bool:
     return int(row.get("ordinal", 0)) >= below
 
 
-def evolve(seen: Seen, state: OwnerState | None, fact: Fact, delta: Delta) -> OwnerState | Ended:
+def evolve(seen: StateReader, state: OwnerState | None, fact: Fact, delta: Delta) -> OwnerState | Ended:
     """Return the erasure's state after one more fact. An owner's unfinished erasures are found by the owner's mark."""
     match fact.payload:
         case OwnerErased(agent=agent, invoker=invoker):
@@ -78,7 +88,7 @@ def evolve(seen: Seen, state: OwnerState | None, fact: Fact, delta: Delta) -> Ow
             return state or OwnerState()
 
 
-def hide(seen: Seen, case: Case, command: EraseOwner) -> Decision:
+def hide(seen: StateReader, case: DecisionContext, command: EraseOwner) -> Decision:
     """Hide everything of an agent and invoker at once; the retention worker erases it afterwards."""
     target = command.target
     mark = memory.owner_mark(seen, case.tenant, target.agent, target.invoker)
@@ -89,7 +99,7 @@ def hide(seen: Seen, case: Case, command: EraseOwner) -> Decision:
     return [Draft(stream(case.tenant, "owner", identifier), identifier, payload)]
 
 
-def erase(seen: Seen, case: Case, command: ranges.EraseRange) -> Decision:
+def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of what is hidden; if nothing is left, close the erasure."""
     name = stream(case.tenant, "owner", command.target.id)
     found = seen.stream(name)
@@ -105,7 +115,7 @@ def erase(seen: Seen, case: Case, command: ranges.EraseRange) -> Decision:
     return [Draft(name, own_id(name), OwnerClosed(took=took, ended=True))]
 
 
-def _range(seen: Seen, case: Case, rows: Sequence[Owned], room: int) -> Decision:
+def _range(seen: StateReader, case: DecisionContext, rows: Sequence[Owned], room: int) -> Decision:
     drafts: list[Draft] = []
     groups: dict[str, list[Written]] = {}
     for row in rows:

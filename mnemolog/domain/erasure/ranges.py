@@ -15,7 +15,7 @@ from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from mnemolog.domain.aggregates.state import Acceptance, Case, Ended, GroupState, Owned, Seen, Written
+from mnemolog.domain.aggregates.state import Acceptance, DecisionContext, Ended, GroupState, Owned, StateReader, Written
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import ERASE_LIMIT, Rules
 from mnemolog.domain.values.schema import Command, Id, Payload, Target
@@ -82,7 +82,7 @@ class EraseRange(Command):
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
-def in_window(seen: Seen, slot: int, acceptance: Acceptance, rules: Rules) -> bool:
+def in_window(seen: StateReader, slot: int, acceptance: Acceptance, rules: Rules) -> bool:
     """Tell whether an acceptance is still remembered: 24 h of fact time or the newest 10,000, whichever is smaller.
 
     Each acceptance has its own ordinal, so one that is fewer than `window_size` ordinals old needs no counting.
@@ -95,7 +95,7 @@ def in_window(seen: Seen, slot: int, acceptance: Acceptance, rules: Rules) -> bo
     return not seen.outside(slot, acceptance.ordinal, rules.window_size)
 
 
-def took(seen: Seen, case: Case, written: Sequence[Written]) -> tuple[Took, ...]:
+def took(seen: StateReader, case: DecisionContext, written: Sequence[Written]) -> tuple[Took, ...]:
     """Return what `Erased` keeps of each of these facts, so that the chain and repeated commands can be checked."""
     remembered: dict[str, int | None] = {}
     kept = []
@@ -113,7 +113,7 @@ def took(seen: Seen, case: Case, written: Sequence[Written]) -> tuple[Took, ...]
     return tuple(kept)
 
 
-def too_early(case: Case, target: EraseTarget, hidden: int) -> Rejected | None:
+def too_early(case: DecisionContext, target: EraseTarget, hidden: int) -> Rejected | None:
     """Return a rejection if the grace since `hidden` (µs) has not passed.
 
     0 means that the erasure has already begun.
@@ -123,17 +123,17 @@ def too_early(case: Case, target: EraseTarget, hidden: int) -> Rejected | None:
     return Rejected(Reason.NOT_DUE, f"this was deleted at {to_text(hidden)}; the grace has not passed by the cutoff")
 
 
-def hiding(seen: Seen, owner: bytes) -> bytes:
+def hiding(seen: StateReader, owner: bytes) -> bytes:
     """Return the mark by which the state finds an owner's unfinished erasures."""
     return seen.mark("hiding", owner.hex())
 
 
-def is_erased(seen: Seen, owner: bytes, ordinal: int) -> bool:
+def is_erased(seen: StateReader, owner: bytes, ordinal: int) -> bool:
     """Tell whether an unfinished erasure of the owner hides the fact with this ordinal."""
     return bool(owner) and any(row.ordinal > ordinal for row in seen.owned(hiding(seen, owner), _ERASURES))
 
 
-def inventory(seen: Seen, rules: Rules, owner: bytes, limit: int) -> Sequence[Owned]:
+def inventory(seen: StateReader, rules: Rules, owner: bytes, limit: int) -> Sequence[Owned]:
     """Return an owner's first memories and messages, by ordinal, that are still to be erased.
 
     If an id was made twice, an erased entry may still be listed. It is left out, as the erasure would never end
@@ -150,7 +150,7 @@ def inventory(seen: Seen, rules: Rules, owner: bytes, limit: int) -> Sequence[Ow
         asked *= 2
 
 
-def _there(seen: Seen, row: Owned) -> bool:
+def _there(seen: StateReader, row: Owned) -> bool:
     """Tell whether a stream, or one message of a group, still has facts to erase."""
     found = seen.stream(row.stream)
     if found is None or isinstance(found.body, Ended):
@@ -165,7 +165,7 @@ def room(target: EraseTarget) -> int:
     return min(target.limit or ERASE_LIMIT, ERASE_LIMIT)
 
 
-def reach(seen: Seen, stream: str, entry: str | None) -> tuple[Sequence[Written], bool]:
+def reach(seen: StateReader, stream: str, entry: str | None) -> tuple[Sequence[Written], bool]:
     """Return the first facts, as many as one command may erase, and whether these are all."""
     written = seen.written(stream, entry, ERASE_LIMIT + 1)
     return written[:ERASE_LIMIT], len(written) <= ERASE_LIMIT

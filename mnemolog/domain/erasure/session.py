@@ -5,7 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mnemolog.domain.aggregates.session import SessionDeleted, SessionErased, no_session, sequence_of
-from mnemolog.domain.aggregates.state import Case, Decision, Draft, Seen, SessionState, SpaceState, Written
+from mnemolog.domain.aggregates.state import (
+    Decision,
+    DecisionContext,
+    Draft,
+    SessionState,
+    SpaceState,
+    StateReader,
+    Written,
+)
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.streams import own_id, stream, tenant_of
 from mnemolog.domain.values.times import to_text
@@ -13,7 +21,7 @@ from mnemolog.domain.values.times import to_text
 _FIRST = 10
 
 
-def erase(seen: Seen, case: Case, command: ranges.EraseRange) -> Decision:
+def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of a hidden session, or of a hidden event.
 
     If a session has no facts left to erase, this writes the closing `Erased`.
@@ -32,7 +40,7 @@ def erase(seen: Seen, case: Case, command: ranges.EraseRange) -> Decision:
     return [purged(seen, case, name, room=ranges.room(command.target), entry=chosen)[0]]
 
 
-def purge(seen: Seen, case: Case, name: str) -> Decision:
+def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
     """Erase a session, hidden or not: in one fact if it is small, otherwise hide it and erase its first few facts.
 
     The eraser then continues. Erasing a whole range at once would make the caller wait.
@@ -49,7 +57,7 @@ def purge(seen: Seen, case: Case, name: str) -> Decision:
 
 
 def purged(
-    seen: Seen, case: Case, name: str, *, room: int | None = None, entry: str | None = None
+    seen: StateReader, case: DecisionContext, name: str, *, room: int | None = None, entry: str | None = None
 ) -> tuple[Draft, int]:
     """Return the draft that erases the first facts of a session or of one of its entries, and their number."""
     state = _state(seen, name) or SessionState()
@@ -60,7 +68,13 @@ def purged(
 
 
 def _erased(
-    seen: Seen, case: Case, state: SessionState, written: Sequence[Written], *, whole: bool, entry: str | None
+    seen: StateReader,
+    case: DecisionContext,
+    state: SessionState,
+    written: Sequence[Written],
+    *,
+    whole: bool,
+    entry: str | None,
 ) -> SessionErased:
     left = {"left": True} if entry is not None and not whole else {}
     return SessionErased(
@@ -77,12 +91,12 @@ def _erased(
     )
 
 
-def _state(seen: Seen, name: str) -> SessionState | None:
+def _state(seen: StateReader, name: str) -> SessionState | None:
     found = seen.stream(name)
     return found.body if found and isinstance(found.body, SessionState) else None
 
 
-def _hidden(seen: Seen, name: str, state: SessionState) -> int | None:
+def _hidden(seen: StateReader, name: str, state: SessionState) -> int | None:
     """Return when a session or its space was hidden; None if neither is."""
     if state.deleted:
         return state.hidden
@@ -92,7 +106,7 @@ def _hidden(seen: Seen, name: str, state: SessionState) -> int | None:
     return space.body.hidden if isinstance(space.body, SpaceState) else 0
 
 
-def _hidden_event(seen: Seen, name: str, chosen: str) -> int | None:
+def _hidden_event(seen: StateReader, name: str, chosen: str) -> int | None:
     """Return when an event with remaining facts was hidden; 0 if a first range of it has already been erased."""
     if not chosen.startswith("event/"):
         return None

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mnemolog.domain.aggregates.space import SpaceDeleted, SpaceErased, inside, no_space
-from mnemolog.domain.aggregates.state import Case, Decision, Draft, Seen, SpaceState, Written
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, SpaceState, StateReader, Written
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.erasure import session as session_erasure
 from mnemolog.domain.values.streams import own_id, stream
@@ -21,7 +21,7 @@ _FIRST = 10
 """The number of facts that are erased together with the hiding; the eraser continues from there."""
 
 
-def erase(seen: Seen, case: Case, command: ranges.EraseRange) -> Decision:
+def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of a hidden space."""
     name = stream(case.tenant, "space", command.target.id)
     found = seen.stream(name)
@@ -39,7 +39,7 @@ def erase(seen: Seen, case: Case, command: ranges.EraseRange) -> Decision:
     return [_taken(seen, case, name, some, ended=all_of_it and len(some) == len(written))]
 
 
-def purge(seen: Seen, case: Case, name: str) -> Decision:
+def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
     """Erase a space, hidden or not: in one fact if that is all of it, else hide it and erase its own first facts."""
     found = seen.stream(name)
     if found is None or not isinstance(found.body, SpaceState):
@@ -51,7 +51,7 @@ def purge(seen: Seen, case: Case, name: str) -> Decision:
     return [Draft(name, own_id(name), SpaceDeleted()), _taken(seen, case, name, written[:_FIRST], ended=False)]
 
 
-def _range(seen: Seen, case: Case, name: str, room: int) -> Decision:
+def _range(seen: StateReader, case: DecisionContext, name: str, room: int) -> Decision:
     written, all_of_it = ranges.reach(seen, name, None)
     sessions = _sessions(seen, case, name, room)
     if all_of_it and not sessions and len(written) <= room:
@@ -69,10 +69,10 @@ def _range(seen: Seen, case: Case, name: str, room: int) -> Decision:
     return drafts
 
 
-def _sessions(seen: Seen, case: Case, name: str, limit: int) -> list[str]:
+def _sessions(seen: StateReader, case: DecisionContext, name: str, limit: int) -> list[str]:
     rows = ranges.inventory(seen, case.rules, inside(seen, own_id(name)), limit)
     return [row.stream for row in rows]
 
 
-def _taken(seen: Seen, case: Case, name: str, written: Sequence[Written], *, ended: bool) -> Draft:
+def _taken(seen: StateReader, case: DecisionContext, name: str, written: Sequence[Written], *, ended: bool) -> Draft:
     return Draft(name, own_id(name), SpaceErased(took=ranges.took(seen, case, written), ended=ended))

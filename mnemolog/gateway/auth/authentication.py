@@ -49,7 +49,7 @@ def refuse_foreign(request: Request, *, any_host: bool) -> None:
         raise Problem(HttpReason.FORBIDDEN, detail)
 
 
-Entrance = Literal["open", "client", "token", "either"]
+AuthScheme = Literal["open", "client", "token", "either"]
 """Which credentials a route accepts."""
 
 NOBODY = Principal(tenant="", actor="")
@@ -61,7 +61,7 @@ _DOTS = 2
 _WANT = "send 'Authorization: Bearer …' with a token from /oauth/token or an API token"
 
 
-async def authenticate(face: Face, request: Request, entrance: Entrance) -> Principal:
+async def authenticate(face: Face, request: Request, entrance: AuthScheme) -> Principal:
     """Return who sends a request. Raises Problem if the credential is missing or invalid, Unavailable if unknown."""
     if entrance == "open":
         return NOBODY

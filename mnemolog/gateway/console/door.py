@@ -24,7 +24,7 @@ from mnemolog.domain.aggregates.access import RIGHTS, client_rights, token_right
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.auth import oauth
-from mnemolog.gateway.auth.authentication import NOBODY, Entrance, authenticate, ended
+from mnemolog.gateway.auth.authentication import NOBODY, AuthScheme, authenticate, ended
 from mnemolog.gateway.auth.identity import Principal, asked_tenant
 from mnemolog.gateway.call import Call, Face
 from mnemolog.gateway.console.issuer_login import LONGEST, IssuerLogin, Spent
@@ -43,7 +43,7 @@ _SENT = {"once", "token", "client", "secret", "code", "state", "issuer"}
 _WRONG = "this is not valid here: it may have been revoked or used, be too old, or belong to another server"
 
 
-class Door:
+class ConsoleAuth:
     """The sessions of one process. They are signed, so gateways with the same key accept each other's."""
 
     def __init__(self, face: Face) -> None:
@@ -54,7 +54,7 @@ class Door:
         self._over = Spent()
         """The ids of sessions that were signed out here."""
 
-    async def enters(self, face: Face, request: Request, entrance: Entrance) -> Principal:
+    async def enters(self, face: Face, request: Request, entrance: AuthScheme) -> Principal:
         """Return who sends a request. Raises Problem if it does not come from the console, or nobody is signed in."""
         _refuse_others(request)
         if face.settings.no_auth:

@@ -19,10 +19,10 @@ from mnemolog.domain.values.topics import OUTCOMES
 from mnemolog.runtime.distributed.clients import app_name, cluster, prepare_client, redis, redis_files, store
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import Heard, PartitionProgress, progress
+from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.remains import NotPurged
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.runtime.terminal.progress_bar import Bar
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import let_go
 from mnemolog.workers.log.kafka_records import outcome_of

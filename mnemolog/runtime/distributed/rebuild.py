@@ -16,8 +16,8 @@ from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.redis_store.versions import RedisVersions
 from mnemolog.runtime.distributed.clients import app_name, cluster, prepare_client, redis
 from mnemolog.runtime.process import pool
+from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.runtime.terminal.progress_bar import Bar
 from mnemolog.workers.log.kafka import KafkaLog
 
 

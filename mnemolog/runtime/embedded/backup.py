@@ -1,4 +1,4 @@
-"""`mnemolog backup`, `restore` and `erasures`: copy a data folder while its server runs, and restore a copy.
+"""Copy a data folder while its server runs, and restore a copy.
 
 1. A backup has the state of one moment: its pages are copied within one read transaction. Writers continue meanwhile.
 2. It is a folder, or a `.tar` file, with `mnemolog.db`, the list of erasures, and a manifest. The manifest is written
@@ -13,14 +13,12 @@
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import fcntl
 import hashlib
 import os
 import shutil
 import sqlite3
-import sys
 import tarfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
@@ -29,7 +27,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Self
 
-from mnemolog.audit.transfer.erasure_list import Erasures, read, write
+from mnemolog.audit.transfer.erasure_list import Erasures, write
 from mnemolog.audit.transfer.export import manifest_text, parsed_manifest
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.ports.usage import UsageWanted
@@ -40,10 +38,9 @@ from mnemolog.runtime.deployment import audited, operator
 from mnemolog.runtime.operator import CommandRejected
 from mnemolog.runtime.operator_reads import shown
 from mnemolog.runtime.process.clock import now
+from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention.erasure_list import apply
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.runtime.terminal.options import common, runtime, sub, verbs
-from mnemolog.runtime.terminal.progress_bar import Bar
 from mnemolog.workers.log.sqlite import connect
 
 FORMAT = "mnemolog/backup/1"
@@ -72,27 +69,24 @@ class BackupManifest:
         return parsed_manifest(FORMAT, cls, raw)
 
 
-def backup(settings: Settings, options: argparse.Namespace) -> int:
-    """Copy a data folder; return the exit code."""
-    source, target = existing(settings), Path(options.to)
+def create_backup(settings: Settings, target: Path) -> tuple[BackupManifest, int]:
+    """Copy a data folder. Return the manifest, and the length of its list of erasures."""
+    source = existing(settings)
     if target.exists() and not (target.is_dir() and not any(target.iterdir())):
         message = f"{target} is there already; name a new folder, or a new file that ends with {TAR}"
         raise Unavailable(message)
     try:
-        with _unfinished(target.with_name(f"{target.name}.part"), "*.part") as work, Bar() as bar:
-            manifest, erasures = _copied(source, work, bar.tell)
-            _placed(work, target)
+        with _working_folder(target.with_name(f"{target.name}.part"), "*.part") as work, Bar() as bar:
+            manifest, erasures = _write_backup(source, work, bar.tell)
+            _move_into_place(work, target)
     except (OSError, sqlite3.OperationalError) as error:
         message = f"the backup {target} cannot be written: {error}"
         raise Unavailable(message) from error
     asyncio.run(shown(settings, None))
-    sys.stdout.write(
-        f"{manifest.facts:,} facts as of {manifest.created} in {target}, with a list of {erasures:,} erasures\n"
-    )
-    return 0
+    return manifest, erasures
 
 
-def _placed(work: Path, target: Path) -> None:
+def _move_into_place(work: Path, target: Path) -> None:
     """Move a finished backup to its place in one step."""
     if target.suffix != TAR:
         work.replace(target)
@@ -105,7 +99,7 @@ def _placed(work: Path, target: Path) -> None:
 
 
 @contextmanager
-def _unfinished(work: Path, like: str) -> Iterator[Path]:
+def _working_folder(work: Path, like: str) -> Iterator[Path]:
     """Provide a new working folder, and delete it at the end.
 
     After a kill, such a folder would stay, with a copy of all data. So older ones beside it are deleted, too, unless
@@ -113,7 +107,7 @@ def _unfinished(work: Path, like: str) -> Iterator[Path]:
     """
     work.parent.mkdir(parents=True, exist_ok=True)
     for left in [work, *work.parent.glob(like)]:
-        if left.is_dir() and ((left / DATABASE).exists() or left == work) and not _busy(left):
+        if left.is_dir() and ((left / DATABASE).exists() or left == work) and not _is_locked(left):
             shutil.rmtree(left)
     work.mkdir()
     try:
@@ -134,7 +128,7 @@ def locked(folder: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _busy(folder: Path) -> bool:
+def _is_locked(folder: Path) -> bool:
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -145,22 +139,22 @@ def _busy(folder: Path) -> bool:
     return False
 
 
-def _copied(source: Folder, folder: Path, told: OnProgress) -> tuple[BackupManifest, int]:
+def _write_backup(source: Folder, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int]:
     database = folder / DATABASE
-    created = _copy(source.database, database, told)
+    created = _copy(source.database, database, on_progress)
     log = Folder(folder).log()  # opens the copy, so the source's write-ahead log is not touched
     try:
         asyncio.run(log.scrub())  # copied pages may contain remains of erased data
         facts = asyncio.run(log.end(0))
-        erasures = asyncio.run(write(log, 1, folder / ERASURES, created, told))
+        erasures = asyncio.run(write(log, 1, folder / ERASURES, created, on_progress))
     finally:
         asyncio.run(log.close())
-    manifest = BackupManifest(created, version("mnemolog"), facts, digest_of(database, told))
+    manifest = BackupManifest(created, version("mnemolog"), facts, digest_of(database, on_progress))
     (folder / MANIFEST).write_bytes(manifest.text())
     return manifest, erasures
 
 
-def _copy(source: Path, target: Path, told: OnProgress) -> str:
+def _copy(source: Path, target: Path, on_progress: OnProgress) -> str:
     """Copy the database as it is at one moment, and return the time. Raises Corrupt if the copy is damaged."""
     with closing(connect(source, durable=False)) as database, closing(sqlite3.connect(target)) as copy:
         database.execute("BEGIN")
@@ -168,7 +162,7 @@ def _copy(source: Path, target: Path, told: OnProgress) -> str:
         created = to_text(now())
 
         def step(_: int, left: int, whole: int) -> None:
-            told("copying pages", whole - left, whole)
+            on_progress("copying pages", whole - left, whole)
 
         database.backup(copy, pages=_PAGES, progress=step)
         database.execute("COMMIT")
@@ -179,14 +173,14 @@ def _copy(source: Path, target: Path, told: OnProgress) -> str:
     return created
 
 
-def digest_of(path: Path, told: OnProgress) -> str:
+def digest_of(path: Path, on_progress: OnProgress) -> str:
     """Return the SHA-256 of a file, as hex."""
     digest, done, whole = hashlib.sha256(), 0, path.stat().st_size
     with path.open("rb") as file:
         while block := file.read(_BLOCK):
             digest.update(block)
             done += len(block)
-            told("reading bytes", done, whole)
+            on_progress("reading bytes", done, whole)
     return digest.hexdigest()
 
 
@@ -197,47 +191,39 @@ _WITHOUT = (
 )
 
 
-def restore(settings: Settings, options: argparse.Namespace) -> int:
-    """Restore a backup into a new or empty data folder; return the exit code."""
-    if options.erasures is None and not options.force:
+def restore_backup(
+    settings: Settings, backup: Path, erasures: Erasures | None, *, force: bool
+) -> tuple[BackupManifest, int]:
+    """Restore into a new or empty data folder. Return the manifest, and how many things were erased again."""
+    if erasures is None and not force:
         raise CommandRejected(_WITHOUT)
-    erasures = None if options.erasures is None else read(options.erasures)
     target = settings.data
     if target.exists() and not (target.is_dir() and not any(target.iterdir())):
         message = f"{target} is not empty: restore into a new folder, or move what is there away"
         raise Unavailable(message)
     try:
-        with _unfinished(target.with_name(f".{target.name}.restoring"), ".*.restoring") as work, Bar() as bar:
-            manifest = _unpacked(options.backup, work, bar.tell)
+        with _working_folder(target.with_name(f".{target.name}.restoring"), ".*.restoring") as work, Bar() as bar:
+            manifest = _unpack_backup(backup, work, bar.tell)
             if erasures is not None:
-                _newer(manifest, erasures, force=options.force)
-            done = asyncio.run(_forgotten(replace(settings, data=work), erasures, bar.tell, force=options.force))
-            _settled(work)
+                _check_list_is_newer(manifest, erasures, force=force)
+            done = asyncio.run(_apply_erasures(replace(settings, data=work), erasures, bar.tell, force=force))
+            _fsync_tree(work)
             with suppress(FileNotFoundError):
                 target.rmdir()
             work.rename(target)
     except (OSError, sqlite3.OperationalError) as error:
-        message = f"{options.backup} cannot be restored into {target}: {error}"
+        message = f"{backup} cannot be restored into {target}: {error}"
         raise Unavailable(message) from error
-    again = (
-        f"; {done:,} things that were erased since are erased again"
-        if erasures
-        else ", including data that was erased since"
-    )
-    sys.stdout.write(
-        f"{manifest.facts:,} facts as of {manifest.created} in {target}{again}\n"
-        "start the server: it makes the search index from the log, and clients fetch new access tokens\n"
-    )
-    return 0
+    return manifest, done
 
 
-def _unpacked(backup: Path, work: Path, told: OnProgress) -> BackupManifest:
+def _unpack_backup(backup: Path, work: Path, on_progress: OnProgress) -> BackupManifest:
     """Copy the database out of a backup, and check it. Raises Malformed."""
     try:
         if backup.suffix == TAR:
             with tarfile.open(backup) as tar:
                 for name in (MANIFEST, DATABASE):
-                    _extracted(tar, name, work / name)
+                    _extract_member(tar, name, work / name)
         else:
             for name in (MANIFEST, DATABASE):
                 shutil.copyfile(backup / name, work / name)
@@ -245,14 +231,14 @@ def _unpacked(backup: Path, work: Path, told: OnProgress) -> BackupManifest:
         message = f"{backup} is not a complete backup: {error}"
         raise Malformed(message) from error
     manifest = BackupManifest.parse((work / MANIFEST).read_bytes())
-    if digest_of(work / DATABASE, told) != manifest.sha256:
+    if digest_of(work / DATABASE, on_progress) != manifest.sha256:
         message = f"the {DATABASE} in {backup} does not match its manifest; take another backup"
         raise Malformed(message)
     (work / MANIFEST).unlink()
     return manifest
 
 
-def _extracted(tar: tarfile.TarFile, name: str, target: Path) -> None:
+def _extract_member(tar: tarfile.TarFile, name: str, target: Path) -> None:
     packed = tar.extractfile(name)
     if packed is None:
         raise KeyError(name)
@@ -260,7 +246,7 @@ def _extracted(tar: tarfile.TarFile, name: str, target: Path) -> None:
         shutil.copyfileobj(packed, file)
 
 
-def _newer(manifest: BackupManifest, erasures: Erasures, *, force: bool) -> None:
+def _check_list_is_newer(manifest: BackupManifest, erasures: Erasures, *, force: bool) -> None:
     if from_text(erasures.created) <= from_text(manifest.created) and not force:
         message = (
             f"the list of erasures is of {erasures.created}, the backup of {manifest.created}: it knows nothing of what"
@@ -269,7 +255,9 @@ def _newer(manifest: BackupManifest, erasures: Erasures, *, force: bool) -> None
         raise CommandRejected(message)
 
 
-async def _forgotten(settings: Settings, erasures: Erasures | None, told: OnProgress, *, force: bool) -> int:
+async def _apply_erasures(
+    settings: Settings, erasures: Erasures | None, on_progress: OnProgress, *, force: bool
+) -> int:
     """Apply the list of erasures, and remove all traces of erased data from the file.
 
     The whole usage log is deleted: it has names and search texts, and no list says which of them were erased since.
@@ -280,14 +268,14 @@ async def _forgotten(settings: Settings, erasures: Erasures | None, told: OnProg
     done = 0
     if erasures is not None:
         async with audited(settings) as here, operator(settings) as held:
-            done = await apply(here, held, erasures, told, force=force)
+            done = await apply(here, held, erasures, on_progress, force=force)
     log = Folder(settings.data).log()
     await log.scrub()
     await log.close()
     return done
 
 
-def _settled(folder: Path) -> None:
+def _fsync_tree(folder: Path) -> None:
     """Flush everything in a folder to disk, so that it is complete even after a power loss."""
     for path in [*folder.iterdir(), folder]:
         descriptor = os.open(path, os.O_RDONLY)
@@ -295,45 +283,3 @@ def _settled(folder: Path) -> None:
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
-
-
-def add_backup(parser: argparse.ArgumentParser) -> None:
-    """Add the options of `mnemolog backup`."""
-    parser.add_argument("to", metavar="TO", type=Path, help="a new folder, or a new file that ends with .tar")
-    common(parser)
-    parser.set_defaults(run=backup)
-
-
-def add_restore(parser: argparse.ArgumentParser) -> None:
-    """Add the options of `mnemolog restore`."""
-    parser.add_argument("backup", metavar="BACKUP", type=Path, help="a backup, made by mnemolog backup")
-    parser.add_argument("--erasures", metavar="FILE", type=Path, help="the newest list of erasures of the same log")
-    parser.add_argument("--force", action="store_true", help="restore without a newer list of erasures")
-    common(parser)
-    parser.set_defaults(run=restore)
-
-
-def add_erasures(parser: argparse.ArgumentParser) -> None:
-    """Add the verbs of `mnemolog erasures`."""
-    group = verbs(parser)
-    listing = sub(group, "list", "write the list of a log's erasures; it contains ids and hashes, no texts")
-    listing.add_argument("file", metavar="FILE", type=Path, help="where to write it; an existing list is replaced")
-    applying = sub(group, "apply", "erase, hide and revoke in this log what is on an earlier or later list")
-    applying.add_argument("file", metavar="FILE", type=Path, help="the list")
-    applying.add_argument("--force", action="store_true", help="apply it even if it is of another log")
-    for command, run in ((listing, _run_list), (applying, _run_apply)):
-        common(command)
-        runtime(command, "where the log is")
-        command.set_defaults(run=run)
-
-
-def _run_list(settings: Settings, options: argparse.Namespace) -> int:
-    from mnemolog.runtime.retention.erasure_list import write_list
-
-    return asyncio.run(write_list(settings, options))
-
-
-def _run_apply(settings: Settings, options: argparse.Namespace) -> int:
-    from mnemolog.runtime.retention.erasure_list import apply_list
-
-    return asyncio.run(apply_list(settings, options))

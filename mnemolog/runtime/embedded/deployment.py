@@ -16,10 +16,10 @@ from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder, SequencingLock, existing
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import Heard, PartitionProgress, progress
+from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.remains import NotPurged
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.runtime.terminal.progress_bar import Bar
 
 _POLL = 0.2
 _PAGE = 1_000

@@ -19,7 +19,7 @@ from starlette.types import ASGIApp, Message
 
 from mnemolog.domain.values.errors import FolderInUse, MemoryClosed
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import Folder, SequencingLock, believed
+from mnemolog.runtime.data_folder import Folder, SequencingLock, check_clock
 from mnemolog.runtime.embedded.first_start import address
 from mnemolog.runtime.embedded.parts import Parts
 from mnemolog.runtime.process.threads import finish_loading
@@ -44,7 +44,7 @@ class _Running:
         if not self._lock.acquire():
             raise FolderInUse(_in_use(path, self._lock.holder()))
         try:
-            believed(folder)
+            check_clock(folder)
             signatory = Signatory(settings)
             signatory.ready()
             self._parts = Parts(settings, folder, signatory)

@@ -30,11 +30,11 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import DAY
 from mnemolog.gateway.read_counter import Recorder
 from mnemolog.projections.projector import Projector
-from mnemolog.projections.stores.fresh import Fresh
+from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.embedded.file_watcher import LockWatch
 from mnemolog.runtime.embedded.inbox import BESIDE, Callers, Inbox, Waiting, settle, tell
-from mnemolog.runtime.embedded.knocking import LockWatch
 from mnemolog.runtime.embedded.rewriting import NightlyRewrite
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
@@ -91,7 +91,7 @@ class Embedded:
         self.sequencing = PartitionHealth(0)
         self.projecting = PartitionHealth(0)
         self.log: SqliteLog = folder.log()
-        self.store = SqliteStore(folder.connection, Fresh(_CREDENTIALS))
+        self.store = SqliteStore(folder.connection, RowCache(_CREDENTIALS))
         self.store.renew()
         self.projected = Watermark()
         self.failed: BaseException | None = None

@@ -60,7 +60,7 @@ class Parts:
         """Open the folder. Raises Unavailable or Corrupt."""
         self._watch = watch = Watch(tracing("embedded"))
         counted = recorder(settings, now, secrets.token_bytes)
-        with folder.told():
+        with folder.translate_errors():
             self.core = core = Embedded(
                 folder,
                 settings.rules(),

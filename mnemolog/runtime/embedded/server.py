@@ -7,7 +7,7 @@ import asyncio
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.console.links import greet
-from mnemolog.runtime.data_folder import Folder, SequencingLock, believed
+from mnemolog.runtime.data_folder import Folder, SequencingLock, check_clock
 from mnemolog.runtime.embedded.first_start import LOCAL, closed, found_at, wanted, welcome
 from mnemolog.runtime.embedded.parts import Parts
 from mnemolog.runtime.http_server import announce, bound, for_pages, http_server, told_when_ready
@@ -20,7 +20,7 @@ def serve(settings: Settings) -> int:
     signatory = Signatory(settings)
     signatory.ready()
     with SequencingLock(folder), bound(settings) as listening:
-        believed(folder)
+        check_clock(folder)
         first = wanted(settings, folder)
         parts = Parts(settings, folder, signatory)
         server = http_server(for_pages(parts.app, settings))

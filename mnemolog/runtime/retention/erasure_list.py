@@ -6,13 +6,11 @@ follow as after any erasure (ADR 0015).
 
 from __future__ import annotations
 
-import argparse
 import secrets
-import sys
 import time
 from collections.abc import Iterator, Sequence
 
-from mnemolog.audit.transfer.erasure_list import ErasureRecord, Erasures, Returned, read, returned, write
+from mnemolog.audit.transfer.erasure_list import ErasureRecord, Erasures, Returned, returned
 from mnemolog.domain.aggregates.access import ClientTarget, KeyTarget, RevokeClient, RevokeKey, RevokeToken, TokenTarget
 from mnemolog.domain.aggregates.maintenance import Hide, HideTarget
 from mnemolog.domain.aggregates.message import message_of
@@ -26,36 +24,12 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import proposal_id
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
-from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import Audited, audited, operator
+from mnemolog.runtime.deployment import Audited
 from mnemolog.runtime.operator import CommandRejected, Operator
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.settings.settings import Settings
-from mnemolog.runtime.terminal.progress_bar import Bar
 
 ACTOR = f"{WORKERS}restore"
 _BATCH = 500
 _PATIENCE = 300.0
-
-
-async def write_list(settings: Settings, options: argparse.Namespace) -> int:
-    """Write the list of a log's erasures."""
-    created = to_text(now())
-    with Bar() as bar:
-        async with audited(settings) as here:
-            count = await write(here.log, here.partitions, options.file, created, bar.tell)
-    sys.stdout.write(f"{count:,} erasures, deletions and revocations as of {created} in {options.file}\n")
-    return 0
-
-
-async def apply_list(settings: Settings, options: argparse.Namespace) -> int:
-    """Apply a list to the log of these settings."""
-    erasures = read(options.file)
-    with Bar() as bar:
-        async with audited(settings) as here, operator(settings) as held:
-            done = await apply(here, held, erasures, bar.tell, force=options.force)
-    sys.stdout.write(f"{done:,} things had come back and are erased again\n")
-    return 0
 
 
 async def apply(

@@ -55,7 +55,7 @@ def vectors(folder: Path) -> WaitingPlace:
     """Return a check whether the vector engine's log may contain erased vectors, which is marked in its folder."""
 
     async def told() -> NotPurged:
-        soiled = _soiled(folder)
+        soiled = _dirty_marks(folder)
         return NotPurged(VECTORS, len(soiled), min(soiled, default=None))
 
     return told
@@ -79,7 +79,7 @@ async def show(metrics: Metrics, places: Sequence[WaitingPlace], now: Callable[[
         metrics.not_gone_age.labels(found.place).set(found.age(now()))
 
 
-def _soiled(folder: Path) -> list[int]:
+def _dirty_marks(folder: Path) -> list[int]:
     """Return the time (µs) of each mark. Marks may disappear at any moment."""
     found = []
     for path in folder.rglob("soiled"):

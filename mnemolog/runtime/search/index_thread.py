@@ -61,7 +61,7 @@ def index_in(folder: Folder, embedder: Embedder) -> Vectors:
     from mnemolog.projections.edge_index.index import EdgeVectors
     from mnemolog.projections.edge_index.migration import take_over
 
-    with folder.told():
+    with folder.translate_errors():
         take_over(folder.vectors, Identity(embedder.model, embedder.dimension))
         return EdgeVectors.open(folder.vectors, model=embedder.model, dimension=embedder.dimension)
 

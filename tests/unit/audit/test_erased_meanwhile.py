@@ -17,13 +17,13 @@ from mnemolog.audit.proof.signed_heads import HeadKey
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.audit.verification.partition import Check, Verified, verified
 from mnemolog.audit.verification.rederivation import candidates
+from mnemolog.cli.audit.proof import HeadSigner
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.records import CommandRecord, FactRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.streams import stream
 from mnemolog.projections.projector import project
-from mnemolog.runtime.commands.audit.proof import HeadSigner
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot

@@ -17,8 +17,8 @@ import certifi
 import pytest
 import yaml
 
+from mnemolog.cli.main import parser
 from mnemolog.gateway.app import operations
-from mnemolog.runtime.cli import parser
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.monitoring.partitions import Standing
 from mnemolog.runtime.settings.loading import load

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from mnemolog.domain import codec
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryUpdated
-from mnemolog.domain.aggregates.state import Case, Draft
+from mnemolog.domain.aggregates.state import DecisionContext, Draft
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.decider import decide
 from mnemolog.domain.fold import evolve
@@ -106,7 +106,7 @@ def test_sealing_and_deciding_give_the_worked_facts() -> None:
     slot, at, ordinal = int(sealed["slot"]), from_text(sealed["ce_time"]), int(sealed["ordinal"])
     added, updated = commands()
     draft = Draft(sealed["stream"], sealed["ce_subject"], MemoryAdded(**json.loads(first["value"])["body"]), 0)
-    case = Case(sealed["command"], sealed["tenant"], sealed["actor"], slot, SECRET, added, at, ZeroRules())
+    case = DecisionContext(sealed["command"], sealed["tenant"], sealed["actor"], slot, SECRET, added, at, ZeroRules())
     before = bytes.fromhex(VECTORS["stream_start"]["chain"])
     made = codec.seal(
         draft, case, time=at, version=0, ordinal=ordinal, index=0, count=1, before=before, source=SOURCE, trace=""
@@ -145,7 +145,7 @@ def test_digests_cover_one_part_as_the_caller_sent_it() -> None:
 
 def test_sealing_is_the_same_whatever_else_is_carried() -> None:
     """Source and trace are transport: another run's differ, and link and value stay."""
-    case = Case("c", "acme", "client/sb", 758, SECRET, commands()[0], 0, ZeroRules())
+    case = DecisionContext("c", "acme", "client/sb", 758, SECRET, commands()[0], 0, ZeroRules())
     memory = FACTS[0]["sealed_headers"]["ce_subject"]
     drafts = Draft(f"acme/memory/{memory}", memory, MemoryAdded(agent="a", invoker="b", content="c"), 0)
 

@@ -14,7 +14,7 @@ from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.records import Position
 from mnemolog.producers import ABSENT, Away, Invalid, Late, NotPublished, Placed, Publisher, Receipt
 from mnemolog.producers.receipt import Expected
-from mnemolog.producers.wishes import Wish
+from mnemolog.producers.wishes import PreparedCommand
 from tests.publishing import InSession
 
 pytestmark = pytest.mark.unit
@@ -45,12 +45,12 @@ class Memory:
     """A transport that keeps what it is given."""
 
     def __init__(self) -> None:
-        self.wishes: list[Wish] = []
+        self.wishes: list[PreparedCommand] = []
         self.lost: list[Receipt] = []
         self.closed = False
         self.hears = True
 
-    def send(self, wish: Wish) -> Receipt:
+    def send(self, wish: PreparedCommand) -> Receipt:
         """Keep a wish."""
         self.wishes.append(wish)
         return Receipt(wish.key or "id", Told(Placed(wish.key or "id", "t", 0, len(self.wishes) - 1, 7)))

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from mnemolog.projections.search import Gathering
+from mnemolog.projections.search import QueryBatcher
 
 pytestmark = pytest.mark.unit
 
@@ -34,7 +34,7 @@ class Gate:
         return [[float(text)] for text in texts]
 
 
-async def busy(gathering: Gathering, gate: Gate, *texts: str) -> list[asyncio.Task[Sequence[float]]]:
+async def busy(gathering: QueryBatcher, gate: Gate, *texts: str) -> list[asyncio.Task[Sequence[float]]]:
     """Ask for each of these once the one before is being worked at."""
     asked = []
     for text in texts:
@@ -48,7 +48,7 @@ def test_a_query_alone_waits_for_nobody() -> None:
 
     async def run() -> None:
         gate = Gate()
-        assert await Gathering(gate).embed("7") == [7.0]
+        assert await QueryBatcher(gate).embed("7") == [7.0]
         assert gate.calls == [["7"]]
 
     asyncio.run(run())
@@ -59,7 +59,7 @@ def test_what_comes_meanwhile_goes_together_and_each_gets_its_own() -> None:
 
     async def run() -> None:
         gate = Gate(is_open=False)
-        gathering = Gathering(gate)
+        gathering = QueryBatcher(gate)
         asked = await busy(gathering, gate, "0", "1")
         asked += [asyncio.create_task(gathering.embed(str(n))) for n in range(2, 20)]
         await asyncio.sleep(0)
@@ -76,7 +76,7 @@ def test_a_query_that_cannot_be_embedded_fails_alone() -> None:
 
     async def run() -> None:
         gate = Gate(is_open=False)
-        gathering = Gathering(gate)
+        gathering = QueryBatcher(gate)
         asked = await busy(gathering, gate, "1", "2")
         asked += [asyncio.create_task(gathering.embed(text)) for text in ("3", "no number", "5")]
         await asyncio.sleep(0)
@@ -94,7 +94,7 @@ def test_who_has_gone_is_not_embedded_for() -> None:
 
     async def run() -> None:
         gate = Gate(is_open=False)
-        gathering = Gathering(gate)
+        gathering = QueryBatcher(gate)
         asked = await busy(gathering, gate, "0", "1")
         asked += [asyncio.create_task(gathering.embed(str(n))) for n in range(2, 4)]
         await asyncio.sleep(0)
@@ -114,7 +114,7 @@ def test_a_long_query_goes_alone() -> None:
 
     async def run() -> None:
         gate = Gate(is_open=False)
-        gathering = Gathering(gate)
+        gathering = QueryBatcher(gate)
         long = "5".rjust(1_300)
         asked = await busy(gathering, gate, "1", "2")
         asked += [asyncio.create_task(gathering.embed(text)) for text in ("3", long, "4")]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.runtime.cli import main
+from mnemolog.cli.main import main
 from tests.unit.runtime.command_line import Run, Said
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.runtime.cli import main, parser
-from mnemolog.runtime.terminal.parser import as_meant, printable
+from mnemolog.cli.main import main, parser
+from mnemolog.cli.terminal.parser import as_meant, printable
 from tests.unit.runtime.command_line import Run, made
 
 pytestmark = pytest.mark.unit

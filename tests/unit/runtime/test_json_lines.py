@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from mnemolog.runtime.terminal.json_lines import Document, documents
+from mnemolog.cli.terminal.json_lines import Document, documents
 
 pytestmark = pytest.mark.unit
 OBJECTS: list[Any] = [{"a": 'say "hi"', "b": [1, 2.5]}, {"a": "ü, // no comment"}, {"a": None}]

@@ -8,9 +8,9 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from mnemolog.cli.terminal.moments import instant, moment, understood
 from mnemolog.domain.values.times import from_datetime, to_text
 from mnemolog.runtime.settings.settings import BadConfiguration
-from mnemolog.runtime.terminal.moments import instant, moment, understood
 
 pytestmark = pytest.mark.unit
 BERLIN = ZoneInfo("Europe/Berlin")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mnemolog.runtime.terminal import tables
+from mnemolog.cli.terminal import tables
 from tests.unit.runtime.command_line import Run, made
 
 pytestmark = pytest.mark.unit
@@ -23,7 +23,7 @@ def test_credentials_are_a_table_for_a_person_and_lines_for_a_pipe(run: Run, mon
     token = made(run("tokens", "create", "--tenant", "acme", "--user", "ann", "--json"))
     assert run("tokens", "list").out.startswith(f"{token['id']}  tenant=acme  since ")
     listed = run("tokens", "list", "--json")
-    monkeypatch.setattr("mnemolog.runtime.commands.access.read_by_a_person", lambda: True)
+    monkeypatch.setattr("mnemolog.cli.access.read_by_a_person", lambda: True)
     assert run("tokens", "list", "--json") == listed
     head, row = run("tokens", "list").out.splitlines()[:2]
     assert head.split()[:2] == ["id", "tenant"]

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog.cli.main import parser
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.runtime.cli import parser
 from tools.site import gather
 
 pytestmark = pytest.mark.unit

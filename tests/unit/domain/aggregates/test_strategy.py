@@ -8,7 +8,7 @@ import pytest
 from pydantic import ValidationError
 
 from mnemolog.domain.aggregates.session import SessionCreated, SessionUpdated, StrategyExecuted
-from mnemolog.domain.aggregates.state import Case, Draft, SessionState
+from mnemolog.domain.aggregates.state import DecisionContext, Draft, SessionState
 from mnemolog.domain.aggregates.strategy import checked
 from mnemolog.domain.codec import seal
 from mnemolog.domain.fold import evolve
@@ -99,7 +99,7 @@ def execute(story: Story, kind: str) -> None:
     found = story.state.stream(name)
     head = found.head if found else (0, start(name), 0)
     slot = story.log[0][0].slot
-    case = Case("run", "acme", "worker/lifecycle", slot, bytes(32), create_space(), story.now, story.rules)
+    case = DecisionContext("run", "acme", "worker/lifecycle", slot, bytes(32), create_space(), story.now, story.rules)
     fact, record = seal(
         Draft(name, story.id("session"), StrategyExecuted(type=kind)), case, time=head[2] + 1, version=head[0],
         ordinal=story.state.slot(slot).ordinal, index=0, count=1, before=head[1], source=Position(0, 99), trace="",

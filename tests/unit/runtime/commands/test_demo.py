@@ -12,8 +12,8 @@ pytestmark = pytest.mark.unit
 
 DEMO = """
 import signal, sys, time
-from mnemolog.runtime.cli import main
-from mnemolog.runtime.commands import demo
+from mnemolog.cli.main import main
+from mnemolog.cli import demo
 
 class Server:
     url = "http://127.0.0.1:1"

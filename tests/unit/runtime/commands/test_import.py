@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog.cli.main import main
 from mnemolog.client import Memory
-from mnemolog.runtime.cli import main
 
 pytestmark = pytest.mark.unit
 

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
+from mnemolog.cli.main import main
 from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.integrity.signatures import SigningKey, flaw, proof_of, read_grant
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import SECOND, from_text
 from mnemolog.producers.signing import KeyFile
-from mnemolog.runtime.cli import main
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings

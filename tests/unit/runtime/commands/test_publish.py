@@ -104,8 +104,8 @@ def test_outcomes_are_heard_however_long_the_decision_takes(
 ) -> None:
     """The folder may hold commands that are decided first, with pages of outcomes: all are read before time is up."""
     looks = itertools.chain([0.0], itertools.repeat(math.inf))
-    monkeypatch.setattr("mnemolog.runtime.commands.publish.time", SimpleNamespace(monotonic=looks.__next__))
-    monkeypatch.setattr("mnemolog.runtime.commands.publish._PAGE", 1)
+    monkeypatch.setattr("mnemolog.cli.publish.time", SimpleNamespace(monotonic=looks.__next__))
+    monkeypatch.setattr("mnemolog.cli.publish._PAGE", 1)
     report, said = published(run, lines(tmp_path / "in.jsonl", memory("one"), memory("two"), memory("three")))
     assert (report["accepted"], said.code) == (3, 0)
 

@@ -19,10 +19,10 @@ from mnemolog.projections.vectors import indexer as vectors
 from mnemolog.projections.vectors.indexer import Indexer
 from mnemolog.projections.vectors.points import ModelMismatchError
 from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.search.index_thread import index_in
 from mnemolog.runtime.search.model import load_embedder
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.runtime.terminal.progress_bar import Bar
 from tests.unit.runtime.command_line import Run, bring, facts
 from tests.wishes import add_memory, delete_memory
 

@@ -12,7 +12,7 @@ from mnemolog.domain.aggregates.access import CreateToken, NewToken, NewTokenTar
 from mnemolog.domain.values.rules import Rules
 from mnemolog.runtime.data_folder import Folder, SequencingLock
 from mnemolog.runtime.embedded import log_loop
-from mnemolog.runtime.embedded.knocking import LockWatch
+from mnemolog.runtime.embedded.file_watcher import LockWatch
 from mnemolog.runtime.embedded.log_loop import Embedded
 from mnemolog.runtime.embedded.operator import LocalOperator
 from mnemolog.runtime.settings.settings import Settings

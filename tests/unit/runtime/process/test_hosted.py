@@ -16,7 +16,7 @@ from mnemolog.runtime.process.threads import HostedThread
 pytestmark = pytest.mark.unit
 _SERVE_BROKEN = """
 import sys
-from mnemolog.runtime.cli import main
+from mnemolog.cli.main import main
 from mnemolog.workers.retention.sweeper import Retention
 
 async def tick(retention, as_of):

@@ -14,7 +14,7 @@ from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.runtime import data_folder as folders
-from mnemolog.runtime.data_folder import Folder, believed
+from mnemolog.runtime.data_folder import Folder, check_clock
 from mnemolog.runtime.process import clock
 from mnemolog.runtime.process.clock import SteadyClock, compared
 from tests import wishes
@@ -80,17 +80,17 @@ def test_a_clock_without_a_battery_is_refused_where_the_log_knows_better(
     at = [NOON]
     monkeypatch.setattr(folders, "now", lambda: at[0])
     folder = Folder(data)
-    believed(folder)
+    check_clock(folder)
     log = folder.log()
     command = wishes.add_memory("x")
     record = encode_command(Envelope("c", "acme", "client/x", 0, bytes(32), command))
     asyncio.run(log.append(0, [record]))
     asyncio.run(log.close())
-    believed(folder)
+    check_clock(folder)
     assert not caplog.records
     at[0] = NOON - YEAR
-    believed(folder)
+    check_clock(folder)
     assert "the log has gone ahead" in caplog.text
     at[0] = 5 * SECOND
     with pytest.raises(Unavailable, match="the machine's clock says 1970-01-01"):
-        believed(folder)
+        check_clock(folder)

@@ -10,6 +10,7 @@ from pathlib import Path
 import huggingface_hub
 import pytest
 
+from mnemolog.cli.models import get, run
 from mnemolog.client import Memory
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding import model_hub
@@ -18,7 +19,6 @@ from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.runtime.search import model
 from mnemolog.runtime.search.model import Loading, load_embedder, model_folders, new_models
-from mnemolog.runtime.search.model_export import get, run
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
 pytestmark = pytest.mark.unit

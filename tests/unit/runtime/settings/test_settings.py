@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from mnemolog.cli.main import main
 from mnemolog.gateway.auth.rate_limit import Limits
-from mnemolog.runtime.cli import main
 from mnemolog.runtime.settings.loading import load
 from mnemolog.runtime.settings.reference import described
 from mnemolog.runtime.settings.settings import SECRETS, BadConfiguration, Settings

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog.cli.audit.verify import former_rules, line_of
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.commands.audit.verify import former_rules, line_of
 from mnemolog.runtime.settings.settings import Settings
 
 pytestmark = pytest.mark.unit

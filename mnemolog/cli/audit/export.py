@@ -1,0 +1,79 @@
+"""`mnemolog audit export` and `import`: move the log between runtimes."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+
+from mnemolog.audit.log_reader import About, collected
+from mnemolog.audit.past.history import owned
+from mnemolog.audit.transfer.copying import bring_in
+from mnemolog.audit.transfer.export import Chosen, ExportManifest, export, since, until
+from mnemolog.cli.terminal.moments import moment
+from mnemolog.domain.ports.usage import UsageScope
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.times import to_text
+from mnemolog.runtime.deployment import Audited, audited, deployment
+from mnemolog.runtime.operator_reads import shown
+from mnemolog.runtime.process.clock import now
+from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+
+_CHOICES = ("stream", "tenant", "agent", "invoker", "since", "until")
+_LIMITS = {"since": since, "until": until}
+
+
+async def write(settings: Settings, options: argparse.Namespace) -> int:
+    """Export the facts that match the options."""
+    chosen = {name: value for name in _CHOICES if (value := getattr(options, name)) is not None}
+    folder = _empty(options.folder)
+    with Bar() as bar:
+        async with audited(settings) as here:
+            wanted = await _wanted(here, chosen)
+            manifest = ExportManifest(to_text(now()), chosen)
+            await export(here.log, here.partitions, folder, manifest, wanted, bar.tell)
+    scope = UsageScope(options.agent, options.invoker, options.stream)
+    await shown(settings, {options.tenant: manifest.facts} if options.tenant else None, scope)
+    part = "" if manifest.whole else ", a part of the log"
+    sys.stdout.write(f"{manifest.facts:,} facts in {folder}{part}\n")
+    return 0
+
+
+async def _wanted(here: Audited, chosen: dict[str, str]) -> Chosen:
+    about = About(stream=chosen.get("stream"), tenant=chosen.get("tenant"))
+    wanted: Chosen = about.wants
+    if "agent" in chosen or "invoker" in chosen:
+        if not {"tenant", "agent", "invoker"} <= chosen.keys() or "stream" in chosen:
+            message = "an owner is a --tenant, an --agent and an --invoker, without --stream"
+            raise BadConfiguration(message)
+        about = About(owner=(chosen["tenant"], chosen["agent"], chosen["invoker"]))
+        records = await collected(here.log, about.partitions(here.partitions), about.wants)
+        mine = {record.key for record in owned(records, chosen["agent"], chosen["invoker"])[0]}
+        wanted = lambda record: record.key in mine  # noqa: E731 -- like `about.wants`
+    for name, limited in _LIMITS.items():
+        if name in chosen:
+            wanted = limited(moment(f"--{name}", chosen[name], until=name == "until"), wanted)
+    return wanted
+
+
+def _empty(folder: Path) -> Path:
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        if not any(folder.iterdir()):
+            return folder
+        why = "it is not empty"
+    except OSError as error:
+        why = error.strerror or "it cannot be made"
+    message = f"{folder} cannot take an export: {why}; name another folder"
+    raise Unavailable(message)
+
+
+async def take_in(settings: Settings, options: argparse.Namespace) -> int:
+    """Import an export into the instance of these settings, which must be empty."""
+    where = deployment(settings)
+    with Bar() as bar:
+        async with where.import_log() as log:
+            facts = await bring_in(log, where.partitions, options.folder, bar.tell)
+    sys.stdout.write(f"{facts:,} facts imported; the server makes views and vectors from them at its next start\n")
+    return 0

@@ -1,0 +1,392 @@
+"""`mnemolog audit …`: the options of all its commands, and the three that only read.
+
+`mnemolog audit replay`: the state of a stream, an owner or a tenant as it was at a time or a position.
+
+`mnemolog audit show`: the history of a stream, of an owner, or of what one command did.
+
+`mnemolog audit usage`: who read what, when and how often.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import sys
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from mnemolog.audit.log_reader import About, collected
+from mnemolog.audit.past.being_erased import Hiding
+from mnemolog.audit.past.history import HistoryEntry, history, lines, owned
+from mnemolog.audit.past.state_at import Lost, Moment, PastRow, Then, replayed
+from mnemolog.cli.terminal.moments import instant, moment
+from mnemolog.cli.terminal.options import Subcommands, as_json, common, runtime, sub, verbs
+from mnemolog.cli.terminal.tables import escaped
+from mnemolog.domain.aggregates.session import SessionCreated
+from mnemolog.domain.catalogue import FACTS
+from mnemolog.domain.codec import decode_fact
+from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.ports.usage import UsageRecord, UsageScope, UsageWanted
+from mnemolog.domain.values.records import FactRecord
+from mnemolog.domain.values.streams import stream, tenant_of
+from mnemolog.domain.values.times import to_text
+from mnemolog.projections.projector import project
+from mnemolog.runtime.deployment import Audited, audited, deployment
+from mnemolog.runtime.operator_reads import shown
+from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.workers.log.sqlite import SqliteLog
+
+
+async def replay(settings: Settings, options: argparse.Namespace) -> int:
+    """Print what could be read then, and what of it has been erased since; return 1 if there was nothing."""
+    about, moment = _asked(options)
+    with Bar() as bar:
+        async with audited(settings) as here:
+            then = await replayed(here.log, here.partitions, about, moment, project, bar.tell)
+    whose = options.tenant or tenant_of(options.stream or "")
+    await shown(settings, {whose: len(then.rows)} if whose and then.rows else {}, _scope(options))
+    if options.json:
+        for plain in [*(row.plain() for row in then.rows), *(lost.plain() for lost in then.lost)]:
+            sys.stdout.write(escaped(json.dumps(plain, ensure_ascii=False)) + "\n")
+    else:
+        sys.stdout.write(_said(then))
+    return 0 if then.rows or then.lost else 1
+
+
+def _scope(options: argparse.Namespace) -> UsageScope:
+    return UsageScope(options.agent, options.invoker, options.stream)
+
+
+def _asked(options: argparse.Namespace) -> tuple[About, Moment]:
+    then = moment("--as-of", options.as_of, until=True)
+    owner = (options.tenant, options.agent, options.invoker)
+    if options.stream is not None and owner == (None, None, None):
+        return About(stream=options.stream), then
+    tenant, agent, invoker = owner
+    if options.stream is None and tenant is not None and agent is None and invoker is None:
+        return About(tenant=tenant), then
+    if options.stream is None and tenant is not None and agent is not None and invoker is not None:
+        return About(owner=(tenant, agent, invoker)), then
+    message = "name a stream or an id, or --tenant, or an owner: --tenant with --agent and --invoker"
+    raise BadConfiguration(message)
+
+
+def _said(then: Then) -> str:
+    lines = [_row(row) for row in then.rows] + [_lost(lost) for lost in then.lost]
+    return "".join(f"{escaped(line)}\n" for line in lines) or "there was nothing then\n"
+
+
+def _row(row: PastRow) -> str:
+    plain = row.plain()
+    kind, identifier = plain.pop("kind"), plain.pop("id", row.key.rpartition("/")[2])
+    return f"{kind:<8} {identifier}  {canonical_json.text({k: v for k, v in plain.items() if v is not None})}"
+
+
+def _lost(lost: Lost) -> str:
+    by = lost.erased
+    was = "was there" if lost.sure else "may have been there"
+    about = lost.subject if lost.subject in lost.stream else f"{lost.stream} {lost.subject}"
+    whose = "" if lost.owned else ", whose is not known any more"
+    return f"erased   {about}  {was}{whose}; erased {to_text(by.time)} by {by.actor} (command {by.command})"
+
+
+_ERASED = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
+
+
+async def show(settings: Settings, options: argparse.Namespace) -> int:
+    """Print the matching entries, oldest first; return 1 if there are none."""
+    about = asked(options)
+    async with audited(settings) as here:
+        entries, unknown = await _entries(here, about)
+    await shown(settings, Counter(tenant_of(entry.stream) for entry in entries), _scope(options))
+    for entry in entries:
+        said = [json.dumps(entry.plain(), ensure_ascii=False)] if options.json else lines(entry)
+        sys.stdout.writelines(f"{escaped(line)}\n" for line in said)
+    if unknown:
+        plural = "streams" if unknown > 1 else "stream"
+        sys.stderr.write(f"{unknown} {plural} in this owner's slot erased to the end: whose is not known any more\n")
+    if not entries:
+        sys.stderr.write("the log has no facts about this\n")
+        return 1
+    return 0
+
+
+def asked(options: argparse.Namespace) -> About:
+    """Return what the options ask about. Raises BadConfiguration unless it is exactly one thing."""
+    owner = (options.tenant, options.agent, options.invoker)
+    given = [options.stream is not None, any(part is not None for part in owner), options.command is not None]
+    if sum(given) != 1:
+        message = "name one thing: a stream or an id, --command, or --tenant with --agent and --invoker"
+        raise BadConfiguration(message)
+    if not given[1]:
+        return About(stream=options.stream, command=options.command)
+    tenant, agent, invoker = owner
+    if tenant is None or agent is None or invoker is None:
+        message = "an owner is a --tenant, an --agent and an --invoker"
+        raise BadConfiguration(message)
+    return About(owner=(tenant, agent, invoker))
+
+
+async def _entries(here: Audited, about: About) -> tuple[Sequence[HistoryEntry], int]:
+    where = about.partitions(here.partitions)
+    if about.command is not None:
+        return await _of_command(here, where, about.command), 0
+    if about.stream is not None and "/" in about.stream and isinstance(here.log, SqliteLog):
+        return await _of_stream(here.log, about.stream), 0
+    hiding = Hiding(here.log)
+    records = await collected(hiding, where, about.wants)
+    await hiding.caught_up(where)
+    if about.owner is not None:
+        mine, unknown = owned(records, *about.owner[1:])
+        return history(mine, hiding), unknown
+    return [entry for entry in history(records, hiding) if entry.took or about.names(entry.stream, entry.subject)], 0
+
+
+async def _of_stream(log: SqliteLog, name: str) -> Sequence[HistoryEntry]:
+    """Return a stream's entries. Read only this stream, and the facts that may hide its entries."""
+    records, hiding = _present(await log.stream(name)), Hiding(log)
+    hiding.learn([*records, *await log.owners_erased(tenant_of(name))])
+    for fact in (decode_fact(record, linked=False) for record in records):
+        if isinstance(fact.payload, SessionCreated):
+            hiding.learn(await log.stream(stream(fact.tenant, "space", fact.payload.space)))
+    return history(records, hiding)
+
+
+async def _of_command(here: Audited, where: Sequence[int], command: str) -> Sequence[HistoryEntry]:
+    """Return the changes by a command. Its streams are read whole, because a change also shows the earlier value."""
+
+    def touched(record: FactRecord) -> bool:
+        if not record.value or "stream" not in record.headers:
+            return False
+        took = record.headers["ce_type"] in _ERASED and command.encode() in record.value
+        return took or record.headers["command"] == command
+
+    streams = {record.headers["stream"] for record in await collected(here.log, where, touched)}
+    hiding = Hiding(here.log)
+    records = await collected(hiding, where, lambda record: record.headers.get("stream") in streams)
+    await hiding.caught_up(where)
+    return [entry for entry in history(_present(records), hiding) if entry.command == command]
+
+
+def _present(records: Iterable[FactRecord]) -> list[FactRecord]:
+    return [record for record in records if record.value is not None]
+
+
+_MOST = 1_000
+
+
+async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
+    """Print the newest matching records, oldest first; return 1 if there are none."""
+    wanted = UsageWanted(
+        options.tenant,
+        options.agent,
+        options.invoker,
+        options.stream,
+        options.actor,
+        None if options.since is None else instant("--since", options.since),
+        _before(options),
+    )
+    limit = _MOST if options.limit is None else options.limit
+    if limit < 1:
+        message = f"--limit must be 1 or more, not {limit}"
+        raise BadConfiguration(message)
+    async with deployment(settings).usage() as usage:
+        records = await usage.records(wanted, limit)
+        more = await usage.count(wanted) - len(records) if len(records) == limit else 0
+    for record in records:
+        text = json.dumps(record.plain(), ensure_ascii=False) if options.json else _line(record)
+        sys.stdout.writelines(f"{escaped(line)}\n" for line in text.split("\n"))
+    if more > 0:
+        sys.stderr.write(f"{more} older records are not shown; see --limit\n")
+    if not records:
+        sys.stderr.write("nobody has read anything of this kind\n")
+        return 1
+    return 0
+
+
+def _line(record: UsageRecord) -> str:
+    scope = record.scope
+    parts = [("agent", scope.agent), ("invoker", scope.invoker), ("", scope.stream)]
+    where = " ".join(f"{name} {text}".strip() for name, text in parts if text is not None) or "the whole tenant"
+    times = to_text(record.first)[:19] + "Z" + ("" if record.calls == 1 else f" … {to_text(record.last)[11:19]}Z")
+    said = "".join(f"\n  {query}" for query in record.queries)
+    counts = f"{record.calls} calls, {record.found} found"
+    return f"{times}  {record.tenant}  {record.actor}  {record.action} of {where}: {counts}{said}"
+
+
+def _before(options: argparse.Namespace) -> int | None:
+    """Return the end of the period in µs, exclusive."""
+    if options.until is not None:
+        return instant("--until", options.until, until=True) + 1
+    return None if options.before is None else instant("--before", options.before)
+
+
+def add_audit(parser: argparse.ArgumentParser) -> None:
+    """Add the verbs of `mnemolog audit`."""
+    group = verbs(parser)
+    _show(group)
+    _verify(group)
+    _replay(group)
+    _export(group)
+    _import(group)
+    _sign(group)
+    _prove(group)
+    _usage(group)
+
+
+def _verb(group: Subcommands, name: str, what: str) -> argparse.ArgumentParser:
+    command = sub(group, name, what)
+    common(command)
+    runtime(command, "where the log is")
+    return command
+
+
+def _owner(command: argparse.ArgumentParser) -> None:
+    command.add_argument("--tenant", help="whose data")
+    command.add_argument("--agent", help="an owner's agent")
+    command.add_argument("--invoker", help="an owner's invoker")
+
+
+def _show(group: Subcommands) -> None:
+    command = _verb(group, "show", "the history of a stream, an owner or a command: when, who, what changed")
+    command.add_argument(
+        "stream",
+        nargs="?",
+        metavar="STREAM",
+        help="a stream's name, or the id of a memory, session, space, message or message group",
+    )
+    command.add_argument("--command", metavar="ID", help="what the command with this id did")
+    _owner(command)
+    as_json(command, "JSON Lines")
+    command.set_defaults(run=_run_show)
+
+
+def _run_show(settings: Settings, options: argparse.Namespace) -> int:
+
+    return asyncio.run(show(settings, options))
+
+
+def _verify(group: Subcommands) -> None:
+    command = _verb(group, "verify", "check the log, decide its commands again, and compare views and vectors with it")
+    command.add_argument("--embed", action="store_true", help="embed every text again and compare the vectors too")
+    command.add_argument("--heads", type=Path, metavar="FOLDER", help="compare with the signed heads in this folder")
+    command.add_argument("--trust", metavar="KEY", help="the public key that the heads are signed with, in hex")
+    command.add_argument(
+        "--jobs",
+        type=int,
+        metavar="N",
+        help="number of processes (default: one for each core)",
+    )
+    command.add_argument(
+        "--resume", type=Path, metavar="FILE", help="store the progress here, to continue after an interruption"
+    )
+    as_json(command)
+    command.set_defaults(run=_run_verify)
+
+
+def _run_verify(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.verify import verify
+
+    return asyncio.run(verify(settings, options))
+
+
+def _replay(group: Subcommands) -> None:
+    command = _verb(group, "replay", "the state of a stream, an owner or a tenant as it was at a moment")
+    command.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name or the id of something in it")
+    command.add_argument(
+        "--as-of", required=True, metavar="MOMENT", help="a time, all of a day, or a position as `audit show` prints it"
+    )
+    _owner(command)
+    as_json(command, "JSON Lines")
+    command.set_defaults(run=_run_replay)
+
+
+def _run_replay(settings: Settings, options: argparse.Namespace) -> int:
+
+    return asyncio.run(replay(settings, options))
+
+
+def _export(group: Subcommands) -> None:
+    command = _verb(group, "export", "write the facts as JSON Lines: a backup, a move, or a part for an auditor")
+    command.add_argument("folder", type=Path, metavar="FOLDER", help="where to write; created if missing")
+    command.add_argument("--stream", metavar="STREAM", help="only this stream, by its name or the id at its end")
+    _owner(command)
+    command.add_argument("--since", metavar="MOMENT", help="only what happened from this time or position on")
+    command.add_argument("--until", metavar="MOMENT", help="only what happened by this time or position")
+    command.set_defaults(run=_run_export)
+
+
+def _run_export(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.export import write
+
+    return asyncio.run(write(settings, options))
+
+
+def _import(group: Subcommands) -> None:
+    command = _verb(group, "import", "make an export the log of an empty instance; interrupted, run it again")
+    command.add_argument("folder", type=Path, metavar="FOLDER", help="the export")
+    command.set_defaults(run=_run_import)
+
+
+def _run_import(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.export import take_in
+
+    return asyncio.run(take_in(settings, options))
+
+
+def _sign(group: Subcommands) -> None:
+    command = _verb(group, "sign", "sign the heads of all slots once; mnemolog worker audit does it on a schedule")
+    _signer(command)
+    command.add_argument("--old-key", type=Path, metavar="FILE", help="the previous key, which confirms the new one")
+    command.set_defaults(run=_run_sign)
+
+
+def _signer(command: argparse.ArgumentParser) -> None:
+    command.add_argument("--key", dest="audit_key", metavar="FILE", help="the auditor's key; created if missing")
+    command.add_argument("--heads", dest="audit_heads", metavar="FOLDER", help="where signed heads go")
+    command.add_argument("--also", dest="audit_also", metavar="URLS", help="further places, as in the settings")
+
+
+def _run_sign(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.proof import sign
+
+    return asyncio.run(sign(settings, options))
+
+
+def _prove(group: Subcommands) -> None:
+    command = _verb(group, "prove-erasure", "write a signed receipt that something was erased; 1 if any of it is left")
+    command.add_argument(
+        "stream", metavar="STREAM", help="the id of what was erased, or a stream's name for all that was in it"
+    )
+    command.add_argument("--event", type=int, metavar="N", help="only the event of a session with this sequence id")
+    command.add_argument("--key", dest="audit_key", metavar="FILE", help="the auditor's key")
+    command.add_argument("--out", type=Path, metavar="FILE", help="where to write it (default: the terminal)")
+    command.set_defaults(run=_run_prove)
+
+
+def _run_prove(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.proof import prove
+
+    return asyncio.run(prove(settings, options))
+
+
+def _usage(group: Subcommands) -> None:
+    command = _verb(group, "usage", "the usage log: who read what, when and how often, hour by hour")
+    _owner(command)
+    command.add_argument("--stream", help="the id of a session or space, or the name of what an audit asked about")
+    command.add_argument("--actor", help="a principal, such as client/planner")
+    command.add_argument("--since", metavar="T", help="only records that began at this time or later")
+    command.add_argument("--until", metavar="T", help="only records that began by this time; a day is all of it")
+    command.add_argument("--before", metavar="T", help="only records that began before this time")
+    command.add_argument("--limit", type=int, metavar="N", help="how many at most, the newest ones (default: 1000)")
+    as_json(command, "JSON Lines")
+    command.set_defaults(run=_run_usage)
+
+
+def _run_usage(settings: Settings, options: argparse.Namespace) -> int:
+
+    return asyncio.run(show_usage(settings, options))

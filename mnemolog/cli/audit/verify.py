@@ -1,0 +1,320 @@
+"""`mnemolog audit verify`: check the log, decide its commands again, and compare views and vectors with the result.
+
+1. Partitions are verified in parallel, each in its own process. If only one large partition is left, one process reads
+   through it, then several decide its commands again, each for some of its slots. This process compares the views.
+2. With `--resume FILE`, the progress is stored in the file, and continued after an interruption. At the end, the file
+   is deleted. Results of another log or with other heads are ignored. Heads that were signed after the start are left
+   for the next verification.
+3. If something cannot be checked now, such as a vector index that a running server has open, this is reported, but does
+   not count as a difference.
+
+Former rules: facts contain a hash of the rules under which they were decided, but refused commands leave no facts. So
+to decide them again, an audit must know all rules that applied while the stored commands were received
+(`MNEMOLOG_COMMAND_DAYS`, Kafka's retention). They are in a file with one line of `mnemolog config rules` for each.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import hashlib
+import json
+import os
+import sqlite3
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
+from dataclasses import asdict, dataclass, fields, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from mnemolog.audit.log_reader import Differences, Facts
+from mnemolog.audit.verification.partition import Apart, Check, SlotHead, Verified, derived, verified, walked
+from mnemolog.audit.verification.rederivation import Derived, Share, Walked, candidates, shares
+from mnemolog.audit.verification.stores import Folded, Memories, compare_vectors, fold_to, memories
+from mnemolog.domain.ports.audit import OnProgress, StoredViews
+from mnemolog.domain.text_files import text_of
+from mnemolog.domain.values.errors import Corrupt, Malformed, Unavailable
+from mnemolog.domain.values.rules import Rules
+from mnemolog.projections.projector import project
+from mnemolog.runtime.deployment import audited, deployment
+from mnemolog.runtime.process import pool
+from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.search.model import load_embedder
+from mnemolog.runtime.settings.checks import is_key
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
+from mnemolog.workers.sequencer.state import State
+
+
+def line_of(rules: Rules) -> str:
+    """Return rules as one line of JSON."""
+    return json.dumps(asdict(rules)) + "\n"
+
+
+def former_rules(settings: Settings) -> Sequence[Rules]:
+    """Return the rules in the file that the settings name, or none. Raises BadConfiguration."""
+    if not settings.former_rules:
+        return ()
+    try:
+        lines = text_of(Path(settings.former_rules).read_bytes()).split("\n")
+        return [_rules(line) for line in lines if line.strip()]
+    except (OSError, ValueError, TypeError, AttributeError, Malformed) as error:
+        message = (
+            f"MNEMOLOG_FORMER_RULES must name a file of lines that `mnemolog config rules` has printed, and"
+            f" {settings.former_rules} is none: {error}"
+        )
+        raise BadConfiguration(message) from None
+
+
+def _rules(line: str) -> Rules:
+    read: dict[str, Any] = json.loads(line)
+    said: dict[str, Any] = {name: tuple(value) if isinstance(value, list) else value for name, value in read.items()}
+    said.setdefault("unique_ids", False)  # a line from before this rule existed
+    for one in fields(Rules):
+        if type(said.get(one.name, one.default)) is not type(one.default):
+            message = f"{one.name} is of another type"
+            raise TypeError(message)
+    return Rules(**said)
+
+
+_Signed = Sequence[Mapping[str, Any]]
+"""Signed heads as in their files, oldest first."""
+
+
+async def verify(settings: Settings, options: argparse.Namespace) -> int:
+    """Verify everything; return 1 if anything differs."""
+    partitions = deployment(settings).partitions
+    jobs = options.jobs or os.cpu_count() or 1
+    signed, results = _resumed(options.resume, _signed(options), partial(_task, settings, partitions))
+    task, heads = _task(settings, partitions, signed), _heads(signed)
+    left = [partition for partition in range(partitions) if partition not in results]
+    known: dict[int, Memories] = {}
+
+    def done(result: Verified, mine: Memories) -> None:
+        results[result.partition], known[result.partition] = result, mine
+        _keep(options.resume, task, results)
+
+    with Bar() as bar:
+        if jobs > 1 and len(left) > 1:
+            with pool.processes(min(jobs, len(left)), bar.tell) as several:
+                async for one in several.run(_whole, [(settings, partition, heads) for partition in left]):
+                    done(*one)
+        else:
+            for partition in left:
+                done(*await _one(settings, partition, heads, bar.tell, jobs))
+        found = Differences()
+        for partition in sorted(results):
+            found.add(results[partition].found)
+        if any(one.rows is None for one in results.values()):
+            vectors = "not compared: the log itself differs"
+        else:
+            vectors = await _vectors(settings, options, known, partitions, found)
+    if options.resume is not None:
+        options.resume.unlink(missing_ok=True)
+    _report(list(results.values()), vectors, found, as_json=options.json)
+    return 1 if found.count else 0
+
+
+def _signed(options: argparse.Namespace) -> _Signed:
+    """Return the signed heads. Raises Corrupt if the heads themselves are invalid."""
+    if options.heads is None:
+        return ()
+    from mnemolog.audit import verifier
+
+    if not is_key(options.trust or ""):
+        message = (
+            "--heads needs --trust: the public key that signed them, 64 hex digits, as `mnemolog audit sign` prints it"
+        )
+        raise BadConfiguration(message)
+    try:
+        heads = verifier.read_heads(options.heads)
+        verifier.check_heads(heads, options.trust)
+    except (verifier.Refused, OSError, ValueError, KeyError) as error:
+        message = f"the heads in {options.heads} do not hold: {error}"
+        raise Corrupt(message) from error
+    return heads
+
+
+def _heads(signed: _Signed) -> Sequence[SlotHead]:
+    """Return the claims of signed heads, without duplicates."""
+    if not signed:
+        return ()
+    from mnemolog.audit.proof.signed_heads import claims
+
+    return list({(claim.slot, claim.facts): claim for head in signed for claim in claims(head)}.values())
+
+
+async def _one(
+    settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress, jobs: int = 1
+) -> tuple[Verified, Memories]:
+    async with audited(settings) as here, deployment(settings).views() as views:
+        large = jobs > 1 and await here.log.end(partition) >= pool.SHARED_FROM
+        with shared(settings, here.partitions, jobs, told) if large else nullcontext() as apart:
+            check = replace(_check(settings, here.partitions, told), views=views, heads=heads, apart=apart)
+            result, folded = await verified(here.log, partition, check)
+            return result, memories(folded)
+
+
+def _check(settings: Settings, partitions: int, told: OnProgress) -> Check:
+    rules = settings.rules()
+    return Check(partitions, lambda: _state(rules), project, candidates(rules, former_rules(settings)), told=told)
+
+
+def _state(rules: Rules) -> State:
+    """Return an empty state in memory, with the same indexes as a snapshot."""
+    return State(SqliteSnapshot(sqlite3.connect(":memory:", isolation_level=None), rules))
+
+
+# ---- side by side ----------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def shared(settings: Settings, partitions: int, jobs: int, told: OnProgress) -> Iterator[Apart]:
+    """Provide `jobs` processes that verify one partition together. They are started at once."""
+    with pool.processes(jobs, told) as several:
+        yield _Shared(settings, partitions, jobs, several)
+
+
+@dataclass(frozen=True, slots=True)
+class _Shared:
+    """Implements `Apart`: one process reads through the partition, then all decide commands again, each for a share."""
+
+    settings: Settings
+    partitions: int
+    jobs: int
+    several: pool.Processes
+
+    async def walked(self, partition: int, heads: Sequence[SlotHead]) -> tuple[Verified, Walked]:
+        """Read through a partition in one process."""
+        (one,) = [one async for one in self.several.run(_walk, [(self.settings, partition, heads)])]
+        return one
+
+    async def derived(self, partition: int, to: Walked) -> Sequence[tuple[Derived, Differences]]:
+        """Decide a partition's commands again, in all processes."""
+        mine = shares(partition, self.partitions, to, self.jobs)
+        return [one async for one in self.several.run(_derive, [(self.settings, share, to) for share in mine])]
+
+
+def _walk(settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress) -> tuple[Verified, Walked]:
+    async def walk() -> tuple[Verified, Walked]:
+        async with audited(settings) as here:
+            return await walked(here.log, partition, replace(_check(settings, here.partitions, told), heads=heads))
+
+    return asyncio.run(walk())
+
+
+def _derive(settings: Settings, share: Share, to: Walked, told: OnProgress) -> tuple[Derived, Differences]:
+    async def derive() -> tuple[Derived, Differences]:
+        async with audited(settings) as here:
+            return await derived(here.log, share, _check(settings, here.partitions, told), to)
+
+    return asyncio.run(derive())
+
+
+def _whole(
+    settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress
+) -> tuple[Verified, Memories]:
+    return asyncio.run(_one(settings, partition, heads, told))
+
+
+# ---- vectors ---------------------------------------------------------------------------------------------------------
+
+
+async def _vectors(
+    settings: Settings, options: argparse.Namespace, known: dict[int, Memories], partitions: int, found: Differences
+) -> str:
+    """Compare the vector index; return a sentence about the result."""
+    try:
+        index = deployment(settings).vectors()
+    except Unavailable as error:
+        return f"not compared: {error}"
+    except Corrupt as error:
+        found.wrong(str(error))
+        return "not readable"
+    try:
+        embed = load_embedder(settings).embed if options.embed else None
+        async with audited(settings) as here, deployment(settings).views() as views:
+            for partition in range(partitions):
+                if partition not in known:
+                    known[partition] = await _folded_again(here.log, views, partition)
+            count = await compare_vectors(here.log, index, known, found, embed)
+    except Unavailable as error:
+        return f"not compared: {error}"
+    finally:
+        await index.close()
+    return f"{count:,} compared" + (" and embedded again" if options.embed else "")
+
+
+async def _folded_again(log: Facts, views: StoredViews, partition: int) -> Memories:
+    """Build the state of a partition again that was verified before the interruption."""
+    folded = Folded(project)
+    at = await views.checkpoint(partition)
+    await fold_to(log, folded, partition, at.offset if at else 0)
+    return memories(folded)
+
+
+# ---- what is kept and said -------------------------------------------------------------------------------------------
+
+
+def _task(settings: Settings, partitions: int, signed: _Signed) -> str:
+    """Return a hash that identifies the log and the heads. The last head confirms all earlier ones."""
+    log = deployment(settings).address
+    last = signed[-1]["signature"] if signed else None
+    return hashlib.sha256(repr((log, partitions, len(signed), last)).encode()).hexdigest()
+
+
+def _resumed(file: Path | None, signed: _Signed, task: Callable[[_Signed], str]) -> tuple[_Signed, dict[int, Verified]]:
+    """Return the heads to verify with, and the stored results. A new verification uses all heads."""
+    if file is None or not file.exists():
+        return signed, {}
+    try:
+        said = json.loads(file.read_text("utf-8"))
+        done = {int(p): _verified(one) for p, one in said["done"].items()}
+        begun = str(said["task"])
+    except (OSError, ValueError, KeyError, TypeError) as error:
+        message = f"{file} was not written by `mnemolog audit verify --resume`; name another file"
+        raise BadConfiguration(message) from error
+    for newer in range(max(1, len(signed))):
+        before = signed[: len(signed) - newer]
+        if task(before) == begun:
+            if newer:
+                sys.stderr.write(f"{file} goes on with the heads that it was begun with: {newer} newer not compared\n")
+            return before, done
+    sys.stderr.write(f"{file} is of another log or of other heads: all is verified anew\n")
+    return signed, {}
+
+
+def _verified(one: dict[str, Any]) -> Verified:
+    found = Differences(**one.pop("found"))
+    heads = {int(slot): (int(size), str(root)) for slot, (size, root) in one.pop("heads").items()}
+    return Verified(**one, found=found, heads=heads)
+
+
+def _keep(file: Path | None, task: str, results: dict[int, Verified]) -> None:
+    if file is not None:
+        fresh = file.with_name(f"{file.name}.new")
+        text = json.dumps({"task": task, "done": {str(p): asdict(one) for p, one in results.items()}})
+        fresh.write_text(text, "utf-8")
+        fresh.replace(file)
+
+
+def _report(results: Sequence[Verified], vectors: str, found: Differences, *, as_json: bool) -> None:
+    facts, derived, folded = (sum(getattr(one, name) for one in results) for name in ("facts", "derived", "folded"))
+    rows = sum(one.rows or 0 for one in results)
+    if as_json:
+        told: dict[str, Any] = {"facts": facts, "derived": derived, "folded": folded, "rows": rows, "vectors": vectors}
+        told |= {"differences": found.count, "first": found.said}
+        sys.stdout.write(json.dumps(told, ensure_ascii=False) + "\n")
+        return
+    for text in found.said:
+        sys.stdout.write(f"DIFFERS  {text}\n")
+    if found.count > len(found.said):
+        sys.stdout.write(f"… and {found.count - len(found.said):,} more\n")
+    sys.stdout.write(
+        f"{facts:,} facts walked: chains, versions, ordinals\n"
+        f"{derived:,} decided again from kept commands, {folded:,} folded as they stand\n"
+        f"{rows:,} rows compared; vectors: {vectors}\n"
+        f"{f'{found.count:,} differences' if found.count else 'nothing differs'}\n"
+    )

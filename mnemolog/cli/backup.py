@@ -1,0 +1,28 @@
+"""`mnemolog backup`: copy a data folder, also while its server runs."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+
+from mnemolog.cli.terminal.options import common
+from mnemolog.runtime.embedded.backup import create_backup
+from mnemolog.runtime.settings.settings import Settings
+
+
+def add_backup(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog backup`."""
+    parser.add_argument("to", metavar="TO", type=Path, help="a new folder, or a new file that ends with .tar")
+    common(parser)
+    parser.set_defaults(run=backup)
+
+
+def backup(settings: Settings, options: argparse.Namespace) -> int:
+    """Copy a data folder; return the exit code."""
+    target = options.to
+    manifest, erasures = create_backup(settings, target)
+    sys.stdout.write(
+        f"{manifest.facts:,} facts as of {manifest.created} in {target}, with a list of {erasures:,} erasures\n"
+    )
+    return 0

@@ -1,0 +1,82 @@
+"""`mnemolog config show|check|rules`: print and check the settings.
+
+Hints are about settings that are allowed, but perhaps not intended. Only `config check` prints them.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Iterator
+from urllib.parse import urlsplit
+
+from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
+from mnemolog.runtime.settings.checks import LOOPBACK
+from mnemolog.runtime.settings.settings import MEANINGS, PREFIX, Settings
+
+
+def hints(settings: Settings) -> Iterator[str]:
+    """Yield a sentence for each hint."""
+    if settings.runtime == "kafka" and not settings.token_key:
+        yield "MNEMOLOG_TOKEN_KEY is not set: each gateway signs with a key of its own, and no other knows its tokens"
+    if settings.signed_tenants and not settings.authority_key:
+        yield "MNEMOLOG_AUTHORITY_KEY is not set: gateways and workers cannot sign with this, audits can check"
+    if settings.host not in LOOPBACK:
+        yield f"MNEMOLOG_HOST is {settings.host}: the server speaks plain HTTP, so put TLS in front of it"
+    if settings.no_auth_anywhere and not settings.no_auth:
+        yield "MNEMOLOG_NO_AUTH_ANYWHERE does nothing without MNEMOLOG_NO_AUTH"
+    if settings.qdrant_key and settings.qdrant.startswith("http://") and _away(settings.qdrant):
+        yield "MNEMOLOG_QDRANT_KEY travels in the clear: MNEMOLOG_QDRANT is http://, not https://"
+    if settings.kafka_sasl == "PLAIN" and not settings.kafka_tls:
+        yield "MNEMOLOG_KAFKA_PASSWORD travels in the clear: MNEMOLOG_KAFKA_SASL is PLAIN without MNEMOLOG_KAFKA_TLS"
+    password = settings.redis_password or "@" in settings.redis
+    if password and settings.redis.startswith("redis://") and _away(settings.redis):
+        yield "Redis' password travels in the clear: MNEMOLOG_REDIS is redis://, not rediss://"
+
+
+def _away(url: str) -> bool:
+    return urlsplit(url).hostname not in LOOPBACK
+
+
+def add_config(parser: argparse.ArgumentParser) -> None:
+    """Add the verbs of `mnemolog config`."""
+    group = verbs(parser)
+    show = sub(group, "show", "print every setting, its value and what it means; secrets are masked")
+    check = sub(group, "check", "say what is wrong with the settings, without starting anything; exit code 2 if it is")
+    rules = sub(group, "rules", "print the rules that decisions are made under, as a line for MNEMOLOG_FORMER_RULES")
+    as_json(show)
+    for command, run in ((show, _show), (check, _check), (rules, _rules)):
+        common(command)
+        runtime(command, "what is to be started")
+        command.set_defaults(run=run)
+
+
+def _show(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.terminal.tables import read_by_a_person, table
+    from mnemolog.runtime.settings.reference import described, masked
+
+    if options.json or not read_by_a_person():
+        sys.stdout.write(described(settings, as_json=options.json))
+        return 0
+    rows = [(f"{PREFIX}{name.upper()}", str(value), MEANINGS[name]) for name, value in masked(settings).items()]
+    table(("setting", "value", "what it is"), rows)
+    return 0
+
+
+def _rules(settings: Settings, options: argparse.Namespace) -> int:
+    del options
+    from mnemolog.cli.audit.verify import line_of
+
+    sys.stdout.write(line_of(settings.rules()))
+    return 0
+
+
+def _check(settings: Settings, options: argparse.Namespace) -> int:
+    """Print hints. Invalid settings have been refused before."""
+    del options
+    from mnemolog.runtime.monitoring.tracing import tracing
+
+    tracing("check").close()  # also checks the standard OpenTelemetry variables, which a start would refuse
+    said = list(hints(settings))
+    sys.stdout.write("".join(f"note: {hint}\n" for hint in said) + "the settings can be used\n")
+    return 0

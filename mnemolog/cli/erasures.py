@@ -1,0 +1,59 @@
+"""`mnemolog erasures`: write the list of what was erased, and apply it to another log."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import sys
+from pathlib import Path
+
+from mnemolog.audit.transfer.erasure_list import read, write
+from mnemolog.cli.terminal.options import common, runtime, sub, verbs
+from mnemolog.domain.values.times import to_text
+from mnemolog.runtime.deployment import audited, operator
+from mnemolog.runtime.process.clock import now
+from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.retention.erasure_list import apply
+from mnemolog.runtime.settings.settings import Settings
+
+
+async def write_list(settings: Settings, options: argparse.Namespace) -> int:
+    """Write the list of a log's erasures."""
+    created = to_text(now())
+    with Bar() as bar:
+        async with audited(settings) as here:
+            count = await write(here.log, here.partitions, options.file, created, bar.tell)
+    sys.stdout.write(f"{count:,} erasures, deletions and revocations as of {created} in {options.file}\n")
+    return 0
+
+
+async def apply_list(settings: Settings, options: argparse.Namespace) -> int:
+    """Apply a list to the log of these settings."""
+    erasures = read(options.file)
+    with Bar() as bar:
+        async with audited(settings) as here, operator(settings) as held:
+            done = await apply(here, held, erasures, bar.tell, force=options.force)
+    sys.stdout.write(f"{done:,} things had come back and are erased again\n")
+    return 0
+
+
+def add_erasures(parser: argparse.ArgumentParser) -> None:
+    """Add the verbs of `mnemolog erasures`."""
+    group = verbs(parser)
+    listing = sub(group, "list", "write the list of a log's erasures; it contains ids and hashes, no texts")
+    listing.add_argument("file", metavar="FILE", type=Path, help="where to write it; an existing list is replaced")
+    applying = sub(group, "apply", "erase, hide and revoke in this log what is on an earlier or later list")
+    applying.add_argument("file", metavar="FILE", type=Path, help="the list")
+    applying.add_argument("--force", action="store_true", help="apply it even if it is of another log")
+    for command, run in ((listing, _run_list), (applying, _run_apply)):
+        common(command)
+        runtime(command, "where the log is")
+        command.set_defaults(run=run)
+
+
+def _run_list(settings: Settings, options: argparse.Namespace) -> int:
+    return asyncio.run(write_list(settings, options))
+
+
+def _run_apply(settings: Settings, options: argparse.Namespace) -> int:
+    return asyncio.run(apply_list(settings, options))

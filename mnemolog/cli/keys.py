@@ -1,0 +1,78 @@
+"""`mnemolog keys`: keys that sign commands on Kafka."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import sys
+from pathlib import Path
+
+from mnemolog.cli.access import run_verb
+from mnemolog.cli.terminal import secret_file
+from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
+from mnemolog.domain.integrity.signatures import SigningKey
+from mnemolog.producers.signing import KeyFile, Signer, renewed
+from mnemolog.runtime.command_signing import new_seed
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+
+
+def authority(settings: Settings, options: argparse.Namespace) -> int:
+    """Create a new authority; print its key, and the setting with its public half."""
+    del settings
+    seed = new_seed()
+    made = {"authority_key": seed, "authorities": SigningKey(bytes.fromhex(seed)).public}
+    lines = "".join(f"MNEMOLOG_{name.upper()}={value}\n" for name, value in made.items())
+    sys.stdout.write(json.dumps(made) + "\n" if options.json else lines)
+    return 0
+
+
+def renew(settings: Settings, options: argparse.Namespace) -> int:
+    """Get the next grant of a key, and write it into the key's file. Raises PublishError."""
+    del settings
+    key = KeyFile.read(options.file)
+    url = options.url or key.url
+    if not url:
+        message = "--url must name a mnemolog server: the key file names none"
+        raise BadConfiguration(message)
+    document = key.document | {"grant": renewed(key, url)}
+    Signer(KeyFile(document))  # checks that the new file can be used
+    beside = Path(f"{options.file}.new")
+    beside.write_text(json.dumps(document) + "\n", "utf-8")
+    os.replace(beside, options.file)  # noqa: PTH105 -- replaces the file atomically
+    sys.stdout.write(f"{key.id}: renewed until {json.loads(document['grant'])['ends']}\n")
+    return 0
+
+
+def add_keys(parser: argparse.ArgumentParser) -> None:
+    """Add the verbs of `mnemolog keys`."""
+    group = verbs(parser)
+    create = sub(group, "create", "create a signing key, and print it once with its first grant")
+    create.add_argument("--tenant", required=True, help="the tenant whose commands the key signs")
+    create.add_argument("--actor", required=True, help="the actor that the key signs for, such as agent/planner")
+    create.add_argument("--id", help="the key's id (default: a random one)")
+    create.add_argument("--url", help="the server where a Publisher renews the grant; written into the key file")
+    secret_file.out(create)
+    revoke = sub(group, "revoke", "revoke a key: it gets no further grant, and the last one ends within hours")
+    revoke.add_argument("id", help="the key's id")
+    revoke.add_argument("--tenant", help="the key's tenant, if several have one with this id")
+    listing = sub(group, "list", "the valid keys")
+    for command, verb in ((create, "create"), (revoke, "revoke"), (listing, "list")):
+        common(command)
+        runtime(command, "where they are")
+        as_json(command)
+        command.set_defaults(run=run_verb, kind="keys", verb=verb)
+    renewal = sub(group, "renew", "get the next grant of a key over HTTP, and write it into the key's file")
+    renewal.add_argument("file", type=Path, metavar="FILE", help="what `keys create --json` printed")
+    renewal.add_argument("--url", help="a mnemolog server (default: the one that the file names)")
+    common(renewal)
+    renewal.set_defaults(run=renew)
+    authority = sub(group, "authority", "create the key that signs grants; it is printed once and not stored")
+    as_json(authority)
+    secret_file.out(authority)
+    authority.set_defaults(run=_authority)
+
+
+def _authority(settings: Settings, options: argparse.Namespace) -> int:
+    with secret_file.kept(options):
+        return authority(settings, options)

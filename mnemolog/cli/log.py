@@ -1,0 +1,134 @@
+"""`mnemolog log show`: print the facts of a stream, or the newest of all."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import sys
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any
+
+from mnemolog.audit.log_reader import pages
+from mnemolog.cli.terminal import tables
+from mnemolog.cli.terminal.options import as_json, common, count, sub, verbs
+from mnemolog.cli.terminal.tables import read_by_a_person
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.ports.usage import UsageScope
+from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
+from mnemolog.runtime.data_folder import existing
+from mnemolog.runtime.operator_reads import shown
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.workers.log.sqlite import SqliteLog
+
+_POLL = 0.2
+_PAGE = 1_000
+_WIDTH = 160
+
+
+async def show(settings: Settings, stream: str | None, *, last: int, follow: bool, as_json: bool) -> int:
+    """Print facts, oldest first; with `follow`, continue until interrupted. Raises Unavailable."""
+    log = existing(settings).log()
+    seen: Counter[str] = Counter()
+    try:
+        records = await _chosen(log, stream, last)
+        if not records and not follow:
+            sys.stderr.write("there is no such fact yet\n" if stream else "the log is empty\n")
+            return 1 if stream else 0
+        _print(records, as_json=as_json, seen=seen)
+        at = await log.end(0)
+        while follow:
+            fresh = await log.facts(0, at, _PAGE)
+            _print([record for record in fresh if _of(record, stream)], as_json=as_json, seen=seen)
+            at = fresh[-1].offset + 1 if fresh else at
+            if not fresh:
+                await asyncio.sleep(_POLL)
+    finally:
+        await log.close()
+        await shown(settings, seen, UsageScope(stream=stream))
+    return 0
+
+
+async def _chosen(log: SqliteLog, stream: str | None, last: int) -> Sequence[FactRecord]:
+    if stream is not None:
+        return await log.stream(stream)
+    end = await log.end(0)
+    shown: list[FactRecord] = []
+    reach = max(last, 1)
+    while end > 0 and len(shown) < last:
+        start = max(0, end - reach)
+        read = [record async for page in pages(log, 0, start) for record in page]
+        shown = [record for record in read if record.key != CONTROL_KEY][-last:]
+        if start == 0:
+            break
+        reach *= 2
+    return shown
+
+
+def _of(record: FactRecord, stream: str | None) -> bool:
+    if record.key == CONTROL_KEY:
+        return False
+    return stream is None or record.headers.get("stream", "").endswith(stream)
+
+
+def _print(records: Sequence[FactRecord], *, as_json: bool, seen: Counter[str]) -> None:
+    watched = not as_json and read_by_a_person()
+    seen.update(record.headers["tenant"] for record in records if record.value is not None)
+    for record in records:
+        if watched:
+            _shown(record)
+        else:
+            text = json.dumps(_plain(record), ensure_ascii=False) if as_json else line(record)
+            sys.stdout.write(tables.escaped(text) + "\n")
+    sys.stdout.flush()
+
+
+def _shown(record: FactRecord) -> None:
+    """Print a fact for a person in two lines, cut to the terminal's width: what happened, and the content."""
+    at = (f"{record.offset:>6}", "dim")
+    if record.value is None:
+        tables.line(at, ("erased", "red"), (record.key, ""), ("only this null record is left", "dim"))
+        return
+    headers = record.headers
+    what = headers["ce_type"].split(".")[1]
+    time = headers["ce_time"][:19].replace("T", " ") + "Z"
+    tables.line(at, (time, "cyan"), (what, "bold"), (f"by {headers['actor']}", ""), (headers["stream"], "dim"))
+    tables.line((" " * 6, ""), (canonical_json.text(canonical_json.loads(record.value)["body"]), ""))
+
+
+def line(record: FactRecord) -> str:
+    """Return a fact as one line: offset, time, stream and version, type, actor, content."""
+    headers = record.headers
+    if record.value is None:
+        return f"{record.offset:>6}  {'':27}  {record.key}  (erased: only this null record is left)"
+    body = canonical_json.text(canonical_json.loads(record.value)["body"])
+    shown = body if len(body) <= _WIDTH else body[: _WIDTH - 1] + "…"
+    what = headers["ce_type"].split(".")[1]
+    subject = headers["ce_subject"]
+    entry = f" {subject}" if "/" in subject else ""
+    return (
+        f"{record.offset:>6}  {headers['ce_time']}  {headers['stream']}@{headers['version']}"
+        f"  {what}{entry}  by {headers['actor']}  {shown}"
+    )
+
+
+def _plain(record: FactRecord) -> dict[str, Any]:
+    value = None if record.value is None else canonical_json.loads(record.value)
+    return {"offset": record.offset, "key": record.key, "headers": dict(record.headers), "value": value}
+
+
+def add_log(parser: argparse.ArgumentParser) -> None:
+    """Add the verbs of `mnemolog log`."""
+    group = verbs(parser)
+    show = sub(group, "show", "print the newest facts, or those of one stream")
+    show.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name, or the id at its end")
+    show.add_argument("--last", type=count, default=20, metavar="N", help="how many of the newest facts (default 20)")
+    show.add_argument("--follow", action="store_true", help="keep printing new facts")
+    common(show)
+    as_json(show)
+    show.set_defaults(run=_run_log)
+
+
+def _run_log(settings: Settings, options: argparse.Namespace) -> int:
+    return asyncio.run(show(settings, options.stream, last=options.last, follow=options.follow, as_json=options.json))

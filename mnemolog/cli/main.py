@@ -1,0 +1,135 @@
+"""The command line. Each command is in a module of its own, which is loaded when the command is used.
+
+Exit codes: 0 success, 1 refused or failed, 2 wrong command line or configuration, 130 interrupted.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from collections.abc import Sequence
+from importlib import import_module
+from importlib.metadata import version
+from pathlib import Path
+
+from mnemolog.cli.terminal.options import sub
+from mnemolog.cli.terminal.parser import Parser, as_meant, printable
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.runtime.monitoring import logs
+from mnemolog.runtime.process import setup, threads
+from mnemolog.runtime.process.extras import remedy
+from mnemolog.runtime.settings.loading import at_home, load
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+
+_COMMANDS = {
+    "serve": "run the server: everything in one process, or a gateway of the distributed runtime",
+    "console": "print a link that opens the console in a browser, once",
+    "demo": "watch a short, real story through both SDKs",
+    "clients": "OAuth2 clients, for SAP's SDK and others",
+    "tokens": "API tokens for programs and people",
+    "keys": "keys that sign commands on Kafka",
+    "import": "import chats and memories from ChatGPT, Claude, Mem0, or JSON messages",
+    "mcp": "give an agent its memory as tools, over standard input and output",
+    "log": "the log of facts",
+    "topics": "the topics in Kafka",
+    "projections": "the state views",
+    "vectors": "the search index",
+    "models": "the embedding models",
+    "publish": "publish commands from a file of JSON Lines, and report their outcomes",
+    "outcomes": "the outcomes of commands",
+    "config": "the settings",
+    "worker": "run a role of the distributed runtime until it is told to stop",
+    "people": "all data of one person: show, export, hold, erase",
+    "retention": "retention policies, and what is waiting to be erased",
+    "erase": "erase something at once, without a grace period",
+    "audit": "show what was known in the past, and check that nothing was altered",
+    "backup": "copy a data folder, also while its server runs; on Kafka, export the log instead",
+    "restore": "create a data folder from a backup, without what was erased since",
+    "erasures": "the list of what was erased, hidden and revoked; a restored log needs it",
+}
+"""Each command with its description. The module of the same name has its `add_…` function."""
+_MODULES = {"import": "imports", "audit": "audit.show"}
+_EPILOG = """\
+A first session:
+  mnemolog models get                  download the embedding model, once
+  mnemolog serve                       start the server; the first time it prints a token. Leave it running
+  mnemolog tokens create --tenant acme     let another program in
+  mnemolog clients create --tenant acme    let a SAP agent_memory client in
+  mnemolog log show                    see what was written, fact by fact
+
+`mnemolog help COMMAND` shows a command's options. Settings come from options, MNEMOLOG_* variables and a TOML file
+(--config); `mnemolog config show` lists them.
+"""
+_INTERRUPTED = 130
+_SETTINGS = (
+    *("data", "host", "port", "no_auth", "runtime", "kafka", "partitions", "models"),
+    *("audit_key", "audit_heads", "audit_also"),
+)
+"""Options that override settings."""
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run one command and return its exit code.
+
+    Without `arguments`, use the process's own, and possibly end it here.
+    """
+    given = as_meant(sys.argv[1:] if arguments is None else arguments, _COMMANDS)
+    printable(as_json="--json" in given)
+    try:
+        code = _run_command(given)
+    except ModuleNotFoundError as error:
+        missing = remedy(error, worker=not {"topics", "worker"}.isdisjoint(given))
+        if missing is None:
+            raise
+        sys.stderr.write(f"mnemolog: {missing}\n")
+        code = 1
+    return threads.leave(code) if arguments is None else code
+
+
+def _run_command(given: Sequence[str]) -> int:
+    options = parser(given).parse_args(given)
+    for name, value in vars(options).items():
+        if isinstance(value, Path):
+            setattr(options, name, at_home(value))
+    setup.set_up()
+    os.umask(0o077)  # files made here are readable by their owner only
+    try:
+        settings = _settings(options)
+        logs.configure(settings.log_level, settings.log_format)
+        return int(options.run(settings, options))
+    except BadConfiguration as error:
+        sys.stderr.write("".join(f"mnemolog: {line}\n" for line in str(error).splitlines()))
+        return 2
+    except MnemologError as error:
+        sys.stderr.write(f"mnemolog: {error}\n")
+        return 1
+    except BrokenPipeError:
+        sys.stderr.close()  # the reader of the pipe has ended, so there is nobody to tell
+        return 0
+    except KeyboardInterrupt:
+        return _INTERRUPTED
+
+
+def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
+    """Return the parser of the whole command line, or, given arguments, with the options of their command only."""
+    top: argparse.ArgumentParser = Parser(
+        prog="mnemolog",
+        description="An event-sourced memory service for AI agents.",
+        epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    top.add_argument("--version", action="version", version=f"mnemolog {version('mnemolog')}")
+    commands = top.add_subparsers(title="commands", required=True, metavar="COMMAND")
+    named = next((argument for argument in arguments or () if argument in _COMMANDS), None)
+    for name, what in _COMMANDS.items():
+        command = sub(commands, name, what)
+        if arguments is None or name == named:
+            add = getattr(import_module(f"mnemolog.cli.{_MODULES.get(name, name)}"), f"add_{name}")
+            add(command)
+    return top
+
+
+def _settings(options: argparse.Namespace) -> Settings:
+    given = {name: getattr(options, name, None) for name in _SETTINGS}
+    return load(given, getattr(options, "config", None))

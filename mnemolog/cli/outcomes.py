@@ -1,0 +1,65 @@
+"""`mnemolog outcomes tail`: print the outcomes of the newest commands of all senders."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import sys
+from typing import Any
+
+from mnemolog.cli.terminal.options import as_json, common, count, runtime, sub, verbs
+from mnemolog.domain.codec import encode_outcome
+from mnemolog.domain.values.outcomes import Accepted, Rejected
+from mnemolog.domain.values.times import to_text
+from mnemolog.runtime.deployment import deployment
+from mnemolog.runtime.ports import Heard
+from mnemolog.runtime.settings.settings import Settings
+
+
+async def tail(settings: Settings, *, last: int, follow: bool, as_json: bool) -> int:
+    """Print the newest outcomes, oldest first; with `follow`, continue until interrupted."""
+    async for heard in deployment(settings).outcomes(last):
+        for one in heard:
+            sys.stdout.write((json.dumps(_plain(one), ensure_ascii=False) if as_json else line(one)) + "\n")
+        sys.stdout.flush()
+        if not follow:
+            break
+    return 0
+
+
+def line(heard: Heard) -> str:
+    """Return an outcome as one line: the command's place and id, and its result."""
+    outcome = heard.outcome
+    at = f"{heard.partition}@{outcome.source or outcome.position}"
+    match outcome.result:
+        case Accepted(facts=facts, repeated=repeated):
+            what = ", ".join(f"{fact.stream}@{fact.version}" for fact in facts[:3])
+            more = f" and {len(facts) - 3} more" if len(facts) > 3 else ""  # noqa: PLR2004 -- a line is short
+            when = to_text(facts[0].time) if facts else ""
+            return f"{at:>12}  {outcome.command}  {'repeated' if repeated else 'accepted'}  {when}  {what}{more}"
+        case Rejected(reason=reason, detail=detail):
+            return f"{at:>12}  {outcome.command}  rejected  {reason}: {detail}"
+
+
+def _plain(heard: Heard) -> dict[str, Any]:
+    value = json.loads(encode_outcome(heard.outcome).value)
+    return {"command": heard.outcome.command, "partition": heard.partition, **value}
+
+
+def add_outcomes(parser: argparse.ArgumentParser) -> None:
+    """Add the verbs of `mnemolog outcomes`."""
+    group = verbs(parser)
+    tail = sub(group, "tail", "print the newest outcomes")
+    tail.add_argument(
+        "--last", type=count, default=20, metavar="N", help="how many of the newest outcomes (default 20)"
+    )
+    tail.add_argument("--follow", action="store_true", help="keep printing new outcomes")
+    runtime(tail, "where they are")
+    common(tail)
+    as_json(tail)
+    tail.set_defaults(run=_run_tail)
+
+
+def _run_tail(settings: Settings, options: argparse.Namespace) -> int:
+    return asyncio.run(tail(settings, last=options.last, follow=options.follow, as_json=options.json))

@@ -1,0 +1,61 @@
+"""`mnemolog projections status|rebuild`: show how far the state views are, or rebuild them from the log.
+
+On Redis, a rebuild fills a new version beside the live one, then replaces it without a pause. Partitions are filled in
+parallel processes. In a data folder, the views are filled again in place, which needs the server to be stopped.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import os
+import sys
+from collections.abc import Sequence
+
+from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
+from mnemolog.runtime.deployment import deployment
+from mnemolog.runtime.ports import PartitionProgress
+from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.settings.settings import Settings
+
+
+async def run(settings: Settings, options: argparse.Namespace) -> int:
+    """Run `status` or `rebuild`; return the exit code. Raises BadConfiguration, Unavailable."""
+    where = deployment(settings)
+    if options.verb == "status":
+        live, partitions = await where.projected()
+        return _shown(partitions, live, as_json=options.json)
+    with Bar() as bar:
+        return await where.rebuild_views(bar, options.jobs or os.cpu_count() or 1, accept=options.accept)
+
+
+def _shown(partitions: Sequence[PartitionProgress], live: str, *, as_json: bool) -> int:
+    if as_json:
+        sys.stdout.write(json.dumps({"live": live, "partitions": partitions}, indent=2) + "\n")
+        return 0
+    sys.stdout.write(f"version {live} is live\n")
+    for one in partitions:
+        at = "nothing is projected" if one["checkpoint"] is None else f"projected up to {one['checkpoint']}"
+        sys.stdout.write(f"partition {one['partition']}: {at} of {one['end']}, {one['behind']} behind\n")
+    return 0
+
+
+def add_projections(parser: argparse.ArgumentParser) -> None:
+    """Add the verbs of `mnemolog projections`."""
+    group = verbs(parser)
+    status = sub(group, "status", "print how far the views of each partition have come")
+    rebuild = sub(group, "rebuild", "build the views again from the log; on Redis without a pause")
+    rebuild.add_argument("--accept", action="store_true", help="use the new views even if they differ")
+    rebuild.add_argument(
+        "--jobs", type=int, metavar="N", help="number of parallel processes (default: one for each core)"
+    )
+    for command, verb in ((status, "status"), (rebuild, "rebuild")):
+        common(command)
+        runtime(command, "where they are")
+        command.set_defaults(run=_run_projections, verb=verb)
+    as_json(status)
+
+
+def _run_projections(settings: Settings, options: argparse.Namespace) -> int:
+    return asyncio.run(run(settings, options))

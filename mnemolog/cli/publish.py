@@ -1,0 +1,383 @@
+"""`mnemolog publish FILE|-`: publish commands from JSON Lines, and report their outcomes.
+
+A line is `{"type": "memory.add-memory.v1", "target": {…}, "parts": [{…}], "key": "…"}`. If a line has no key, one is
+made from the run's name, the line's content, and the number of equal lines before it. So publishing the same file twice
+adds nothing, even if its lines have moved, and an interrupted run can be repeated. This holds within the idempotency
+window: 24 hours, or 10,000 commands of a slot.
+
+`LocalTransport` writes the commands into a data folder's file. If a server runs on the folder, it decides them;
+otherwise they are decided here.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import codecs
+import hashlib
+import json
+import sys
+import time
+from collections import Counter, deque
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import IO
+
+from mnemolog.cli.terminal.json_lines import Document, documents
+from mnemolog.cli.terminal.options import as_json, common, count
+from mnemolog.domain.codec import command_headers, command_value
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.text_files import json_of
+from mnemolog.domain.text_files import lines as lines_of
+from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.ids import command_id
+from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
+from mnemolog.domain.values.records import CommandRecord
+from mnemolog.domain.values.topics import COMMANDS
+from mnemolog.producers import Invalid, Publisher, PublishError, Receipt, TooLarge
+from mnemolog.producers.over_kafka import Signs
+from mnemolog.producers.receipt import Expected, Placed
+from mnemolog.producers.signing import KeyFile, Signer, spoken_as
+from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, parsed, slot_for
+from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.runtime.command_signing import Signatory
+from mnemolog.runtime.data_folder import Folder, SequencingLock
+from mnemolog.runtime.embedded.operator import decide_all
+from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.settings.loading import at_home
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.runtime.settings.tls import kafka_options
+
+_BATCH = 500
+_PAGE = 5_000
+_POLL = 0.02
+
+
+class _Appended:
+    """A command, and its offset once it has been written."""
+
+    def __init__(self, transport: LocalTransport, record: CommandRecord) -> None:
+        self.record = record
+        self.at: int | None = None
+        self._transport = transport
+
+    def placed(self) -> Placed:
+        """Return the command's place in the log, after writing it if necessary."""
+        if self.at is None:
+            self._transport.flush()
+        return Placed(self.record.headers["ce_id"], COMMANDS, 0, self.at or 0, int(self.record.key))
+
+    def settled(self, seconds: float) -> bool:
+        """Write the command. There is no other process to wait for."""
+        del seconds
+        self.placed()
+        return True
+
+
+class LocalTransport:
+    """Publishes into a data folder. Not thread-safe."""
+
+    def __init__(self, settings: Settings, tenant: str, actor: str, signs: Signs | None = None) -> None:
+        """Open the folder, or create it. Without `signs`, commands are signed as the settings require."""
+        self._folder, self._rules = Folder(settings.data), settings.rules()
+        signatory = Signatory(settings)
+        self._encode, self._signs = signatory.encode, signs or signatory.headers
+        self._tenant, self._actor = tenant, actor
+        self._log = self._folder.log()
+        self._store = SqliteStore(self._folder.connection)
+        self._lock = SequencingLock(self._folder)
+        self._loop = asyncio.Runner()
+        self._entropy = Entropy()
+        self._gathered: list[_Appended] = []
+        self._expected = Expected()
+        self._heard = self._loop.run(self._log.outcomes_end(0))
+
+    def send(self, wish: PreparedCommand) -> Receipt:
+        """Add a command to the batch that is written next."""
+        identifier = command_id(self._tenant, self._actor, wish.key) if wish.key else self._entropy.new_id()
+        slot = slot_for(self._tenant, identifier, wish.command)
+        secret = self._entropy.take(32)
+        value = bounded(wish, lambda: command_value(secret, wish.target, wish.parts))
+        headers = command_headers(identifier, wish.command.TYPE, self._tenant, self._actor, wish.trace)
+        answer = _Appended(self, CommandRecord(str(slot), {**headers, **self._signs(headers, value)}, value))
+        receipt = Receipt(identifier, answer)
+        self._expected.add(receipt)
+        self._gathered.append(answer)
+        if len(self._gathered) >= _BATCH:
+            self.flush()
+        return receipt
+
+    def flush(self) -> Sequence[Receipt]:
+        """Write the batch. Nothing can be lost, so the returned list is always empty."""
+        if self._gathered:
+            offsets = self._loop.run(self._log.append(0, [one.record for one in self._gathered]))
+            for one, offset in zip(self._gathered, offsets, strict=True):
+                one.at = offset
+            self._gathered = []
+        return []
+
+    def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
+        """Wait for outcomes. If no server runs, decide the commands first."""
+        self.flush()
+        while any(receipt.outcome() is None for receipt in receipts) and time.monotonic() < deadline:
+            if self._lock.acquire():
+                try:
+                    self._loop.run(decide_all(self._folder, self._log, self._store, self._rules, self._encode))
+                finally:
+                    self._lock.release()
+            if not self._hear():
+                time.sleep(_POLL)
+
+    def close(self) -> None:
+        """Write the batch and close the folder."""
+        self.flush()
+        self._loop.run(self._store.close())
+        self._loop.run(self._log.close())
+        self._loop.close()
+
+    def _hear(self) -> bool:
+        """Pass new outcomes to their receipts; return whether there were any."""
+        before = self._heard
+        while found := self._loop.run(self._log.outcomes(0, self._heard, _PAGE)):
+            for offset, record in found:
+                self._heard = offset + 1
+                self._expected.tell(record)
+        return self._heard > before
+
+
+_CHUNK = 500
+_AHEAD = 4
+_PATIENCE = 120.0
+_SHOWN = 20
+_ACTOR = "operator/publish"
+
+
+@dataclass(slots=True)
+class PublishReport:
+    """The outcomes of the lines. `following` is the first line without a known outcome."""
+
+    lines: int = 0
+    accepted: int = 0
+    repeated: int = 0
+    rejected: int = 0
+    invalid: int = 0
+    following: int = 1
+
+
+@dataclass(frozen=True, slots=True)
+class _Line:
+    number: int
+    following: int
+    receipt: Receipt | None
+    why: str = ""
+
+
+def run(settings: Settings, options: argparse.Namespace) -> int:
+    """Publish a file; return 1 if a line was refused or the run was not completed."""
+    options.file = options.file if options.file == "-" else str(at_home(options.file))
+    report = PublishReport(following=options.start)
+    complaints: list[str] = []
+    try:
+        with ExitStack() as held:
+            lines = _opened(options.file, held)
+            whole = _length(options.file)
+            publisher = held.enter_context(_publisher(settings, options))
+            bar = held.enter_context(Bar())
+            name = options.name or ("-" if options.file == "-" else Path(options.file).name)
+            found = documents(lines_of(lines, options.encoding or ""))
+            for chunk in _decided(publisher, _published(publisher, found, name, options.start)):
+                for line, outcome in chunk:
+                    _count(report, complaints, line, outcome)
+                if whole > _CHUNK:
+                    bar.tell("published", report.following - options.start, max(0, whole - options.start + 1))
+    except Malformed as error:
+        message = f"{options.file} cannot be read: {error}"
+        raise BadConfiguration(message) from None
+    except (PublishError, KeyboardInterrupt) as error:
+        _print(report, complaints, as_json=options.json)
+        why = "interrupted" if isinstance(error, KeyboardInterrupt) else str(error)
+        sys.stderr.write(
+            f"mnemolog: {why}\nmnemolog: every line before {report.following} is decided; to go on, run the same"
+            f" command with --from {report.following}\n"
+        )
+        return 130 if isinstance(error, KeyboardInterrupt) else 1
+    _print(report, complaints, as_json=options.json)
+    if not report.lines:
+        sys.stderr.write(f"mnemolog: there is no command in {options.file}\n")
+    return 1 if report.rejected or report.invalid else 0
+
+
+def _publisher(settings: Settings, options: argparse.Namespace) -> Publisher:
+    """Return a publisher to the server that options and settings name. Raises BadConfiguration, PublishError."""
+    credentials = _credentials(options.credentials)
+    if options.to and options.to.startswith(("http://", "https://")):
+        return Publisher(options.to, tenant=options.tenant or "", **credentials)
+    signer = Signer(KeyFile.read(options.signing)) if options.signing else None
+    tenant, actor = spoken_as(signer, options.tenant, options.actor) if signer else (options.tenant, options.actor)
+    if not tenant:
+        message = "--tenant must say whose commands these are (over HTTP, the credentials do)"
+        raise BadConfiguration(message)
+    actor = actor or _ACTOR
+    servers = options.to or (settings.kafka if settings.runtime == "kafka" else "")
+    if servers:
+        prefix, security = settings.topic_prefix, kafka_options(settings)
+        signing = signer or Signatory(settings).signer(tenant, actor)
+        return Publisher(servers, tenant=tenant, actor=actor, topic_prefix=prefix, signing=signing, **security)
+
+    return Publisher(LocalTransport(settings, tenant, actor, signer.headers if signer else None))
+
+
+def _credentials(files: Sequence[Path]) -> dict[str, str]:
+    """Return the credentials in files from `clients create --json` and `tokens create --json`."""
+    found: dict[str, str] = {}
+    for file in files:
+        try:
+            made = json_of(file.read_bytes())
+            found |= (
+                {"token": made["token"]}
+                if "token" in made
+                else {"client_id": made["id"], "client_secret": made["secret"]}
+            )
+        except (OSError, Malformed, KeyError, TypeError) as error:  # without the text, which contains a secret
+            said = error.strerror if isinstance(error, OSError) else error
+            said = "it has neither id and secret nor a token" if isinstance(error, KeyError | TypeError) else said
+            message = f"--credentials {file} is not what `clients` or `tokens create --json` prints: {said}"
+            raise BadConfiguration(message) from None
+    return found
+
+
+def _opened(file: str, held: ExitStack) -> IO[bytes]:
+    if file == "-":
+        return sys.stdin.buffer
+    try:
+        return held.enter_context(Path(file).open("rb"))
+    except OSError as error:
+        message = f"{file} cannot be read: {error.strerror}"
+        raise BadConfiguration(message) from None
+
+
+def _length(file: str) -> int:
+    """Return the number of lines of a file, or 0 if it is unknown."""
+    if file == "-" or not Path(file).is_file():
+        return 0
+    with Path(file).open("rb") as lines:
+        return sum(1 for _ in lines)
+
+
+def _published(publisher: Publisher, found: Iterator[Document], name: str, start: int) -> Iterator[list[_Line]]:
+    """Publish the documents and yield their lines in chunks."""
+    chunk: list[_Line] = []
+    said = Counter[bytes]()
+    for document in found:
+        text = b"" if document.why else canonical_json.canonical(document.value)
+        digest = hashlib.sha256(text).digest()[:16]
+        said[digest] += 1
+        if document.line >= start:
+            key = hashlib.sha256(f"{name}:{said[digest]}:".encode() + text).hexdigest()
+            chunk.append(_line(publisher, document, key))
+        if len(chunk) == _CHUNK:
+            yield chunk
+            chunk = []
+    if chunk:
+        yield chunk
+
+
+def _line(publisher: Publisher, document: Document, key: str) -> _Line:
+    at = document.line, document.line + (0 if document.whole else 1)
+    if document.why:
+        return _Line(*at, None, document.why)
+    try:
+        wish = parsed(document.value)
+        return _Line(*at, publisher.publish(wish.command, key=wish.key or key))
+    except (Invalid, TooLarge) as error:
+        return _Line(*at, None, str(error))
+
+
+def _decided(publisher: Publisher, chunks: Iterator[list[_Line]]) -> Iterator[list[tuple[_Line, Outcome | None]]]:
+    """Yield chunks with their outcomes, while later chunks are being published."""
+    ahead: deque[list[_Line]] = deque()
+    for chunk in chunks:
+        ahead.append(chunk)
+        if len(ahead) > _AHEAD:
+            yield _outcomes(publisher, ahead.popleft())
+    while ahead:
+        yield _outcomes(publisher, ahead.popleft())
+
+
+def _outcomes(publisher: Publisher, chunk: list[_Line]) -> list[tuple[_Line, Outcome | None]]:
+    found = iter(publisher.outcomes([line.receipt for line in chunk if line.receipt is not None], _PATIENCE))
+    return [(line, next(found) if line.receipt is not None else None) for line in chunk]
+
+
+def _count(report: PublishReport, complaints: list[str], line: _Line, outcome: Outcome | None) -> None:
+    report.lines += 1
+    report.following = line.following
+    match outcome.result if outcome is not None else None:
+        case Accepted(repeated=False):
+            report.accepted += 1
+        case Accepted():
+            report.repeated += 1
+        case Rejected(reason=reason, detail=detail):
+            report.rejected += 1
+            _complain(complaints, f"line {line.number}: rejected, {reason}: {detail}")
+        case None:
+            report.invalid += 1
+            _complain(complaints, f"line {line.number}: not sent: {line.why}")
+
+
+def _complain(complaints: list[str], text: str) -> None:
+    if len(complaints) < _SHOWN:
+        complaints.append(text)
+
+
+def _print(report: PublishReport, complaints: Sequence[str], *, as_json: bool) -> None:
+    for text in complaints:
+        sys.stderr.write(text + "\n")
+    if (refused := report.rejected + report.invalid) > len(complaints):
+        sys.stderr.write(f"… and {refused - len(complaints)} more\n")
+    if as_json:
+        sys.stdout.write(json.dumps(asdict(report)) + "\n")
+        return
+    sys.stdout.write(
+        f"{report.lines} commands: {report.accepted} accepted, {report.repeated} repeated (accepted before),"
+        f" {report.rejected} rejected, {report.invalid} not valid\n"
+    )
+    if refused:
+        there = report.accepted + report.repeated
+        sys.stdout.write(f"{there} of {report.lines} are in the log; the others are named above\n")
+
+
+def _encoding(name: str) -> str:
+    """Return the normal name of an encoding. Raises ArgumentTypeError."""
+    try:
+        return codecs.lookup(name).name
+    except LookupError:
+        message = f"{name} is no encoding; common ones are cp1252 (Windows), cp437 and latin-1"
+        raise argparse.ArgumentTypeError(message) from None
+
+
+def add_publish(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog publish`."""
+    parser.add_argument("file", metavar="FILE", help="the file, or - for standard input")
+    parser.add_argument("--to", metavar="SERVER", help="Kafka's host:port, or http://…; default: as configured")
+    parser.add_argument("--tenant", help="the tenant of the commands; over HTTP that of the credentials")
+    parser.add_argument("--actor", help="the principal in the facts (default operator/publish; not over HTTP)")
+    parser.add_argument(
+        "--credentials",
+        action="append",
+        default=[],
+        type=Path,
+        metavar="FILE",
+        help="a file from `clients create --json` or `tokens create --json`, for HTTP; may be repeated",
+    )
+    parser.add_argument(
+        "--signing", type=Path, metavar="FILE", help="a key file from `keys create --json`, to sign as its actor"
+    )
+    parser.add_argument("--encoding", type=_encoding, help="the file's encoding, if it is not UTF-8 or UTF-16")
+    parser.add_argument("--name", help="the run's name, part of the lines' keys (default: the file's name)")
+    parser.add_argument("--from", dest="start", type=count, default=1, metavar="N", help="the first line to publish")
+    common(parser)
+    as_json(parser)
+    parser.set_defaults(run=run)

@@ -1,0 +1,37 @@
+"""`mnemolog restore`: create a data folder from a backup."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+
+from mnemolog.audit.transfer.erasure_list import read
+from mnemolog.cli.terminal.options import common
+from mnemolog.runtime.embedded.backup import restore_backup
+from mnemolog.runtime.settings.settings import Settings
+
+
+def add_restore(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog restore`."""
+    parser.add_argument("backup", metavar="BACKUP", type=Path, help="a backup, made by mnemolog backup")
+    parser.add_argument("--erasures", metavar="FILE", type=Path, help="the newest list of erasures of the same log")
+    parser.add_argument("--force", action="store_true", help="restore without a newer list of erasures")
+    common(parser)
+    parser.set_defaults(run=restore)
+
+
+def restore(settings: Settings, options: argparse.Namespace) -> int:
+    """Restore a backup; return the exit code."""
+    erasures = None if options.erasures is None else read(options.erasures)
+    manifest, done = restore_backup(settings, options.backup, erasures, force=options.force)
+    again = (
+        f"; {done:,} things that were erased since are erased again"
+        if erasures
+        else ", including data that was erased since"
+    )
+    sys.stdout.write(
+        f"{manifest.facts:,} facts as of {manifest.created} in {settings.data}{again}\n"
+        "start the server: it makes the search index from the log, and clients fetch new access tokens\n"
+    )
+    return 0

@@ -1,0 +1,52 @@
+"""Options and helpers that many commands share."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeAlias
+
+Subcommands: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"  # noqa: SLF001 -- argparse has no other name
+
+
+def sub(group: Subcommands, name: str, what: str) -> argparse.ArgumentParser:
+    """Add a command; `what` says what it does, in lower case."""
+    return group.add_parser(name, help=what, description=f"{what[0].upper()}{what[1:]}.")
+
+
+def verbs(parser: argparse.ArgumentParser, metavar: str = "COMMAND") -> Subcommands:
+    """Return the group for a command's own commands, such as `create` and `list` of `mnemolog clients`."""
+    return parser.add_subparsers(title="commands", required=True, metavar=metavar)
+
+
+def common(command: argparse.ArgumentParser) -> None:
+    """Add the options that all commands have."""
+    command.add_argument("--data", metavar="DIR", help="the data folder (default ./mnemolog-data)")
+    command.add_argument("--config", metavar="FILE", type=Path, help="a TOML file of settings")
+
+
+def runtime(command: argparse.ArgumentParser, what: str) -> None:
+    """Add the option for the runtime. `what` is the beginning of its description."""
+    command.add_argument("--runtime", choices=["embedded", "kafka"], help=f"{what} (default embedded)")
+
+
+def as_json(command: argparse.ArgumentParser, what: str = "JSON") -> None:
+    """Add the option `--json`."""
+    command.add_argument("--json", action="store_true", help=f"print {what}, for programs")
+
+
+def count(text: str) -> int:
+    """Parse a whole number from 1 on. Raises ArgumentTypeError."""
+    if not text.isdecimal() or int(text) < 1:
+        message = "must be a whole number from 1 on"
+        raise argparse.ArgumentTypeError(message)
+    return int(text)
+
+
+def bind_command(command: argparse.ArgumentParser, run: Callable[..., int], **defaults: str) -> None:
+    """Add the options of a command that works on either runtime, and set the function that runs it."""
+    common(command)
+    runtime(command, "where the data is")
+    as_json(command)
+    command.set_defaults(run=run, **defaults)

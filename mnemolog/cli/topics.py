@@ -1,0 +1,250 @@
+"""`mnemolog topics create|check|show`: compare Kafka's topics with the declared ones, and create missing ones.
+
+1. `create` creates missing topics. It never changes an existing one, but reports differences, with exit code 1.
+2. `check` compares the number of partitions and all declared settings with the effective ones, including defaults.
+3. A managed service may not allow us to choose a setting. `--accept` names it: then it is not requested, and a
+   difference is reported, but is no error unless records could be lost.
+4. All topics have the same number of partitions, because related records have the same partition number in each.
+
+`mnemolog topics repartition`: copy the log to new topics with another number of partitions (docs/growing.md).
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from aiokafka.admin import AIOKafkaAdminClient, NewTopic
+from aiokafka.errors import KafkaError, for_code
+
+from mnemolog.audit.transfer.copying import PartitionedLog, move
+from mnemolog.cli.terminal.options import as_json, sub, verbs
+from mnemolog.domain.ports.usage import UsageWanted
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import partition_of
+from mnemolog.runtime.distributed.clients import cluster, prepare_client
+from mnemolog.runtime.distributed.topic_settings import IN_SYNC, TopicSpec, advice, differences, wanted
+from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka_topics import ExistingTopic, found
+from mnemolog.workers.usage.kafka import KafkaUsage
+
+_EXISTS = 36
+_REFUSED = frozenset({40, 44})
+"""Kafka's error codes for an invalid setting, and for one that the service's policy forbids."""
+_WAIT, _PAUSE = 30.0, 0.1
+
+
+async def run(settings: Settings, options: argparse.Namespace, say: Callable[[str], object]) -> int:
+    """Run `create`, `check` or `show`; return the exit code. Raises BadConfiguration, Unavailable."""
+    where = cluster(settings)
+    accepted = getattr(options, "accept", None) or ()
+    declared = wanted(where, replication=options.replication, in_sync=options.min_insync, accepted=accepted)
+    admin = AIOKafkaAdminClient(bootstrap_servers=where.servers, **where.options)
+    try:
+        await admin.start()
+        there = await _there(admin, declared)
+        match options.verb:
+            case "create":
+                return await _create(admin, declared, there, say)
+            case "check":
+                return _check(declared, there, say, as_json=options.json)
+            case _:
+                return _show(declared, there, say, as_json=options.json)
+    except KafkaError as error:
+        message = f"Kafka at {where.servers} does not answer as it should: {error!r}"
+        raise Unavailable(message) from error
+    finally:
+        await admin.close()
+
+
+async def _there(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
+    return await found(admin, [topic.name for topic in declared])
+
+
+async def _create(
+    admin: AIOKafkaAdminClient,
+    declared: Sequence[TopicSpec],
+    there: Mapping[str, ExistingTopic],
+    say: Callable[[str], object],
+) -> int:
+    """Create missing topics, wait until all brokers know them, and compare all."""
+    made = set()
+    missing = [topic for topic in declared if topic.name not in there]
+    if missing:
+        for name, code, text in (await admin.create_topics([_new(topic) for topic in missing])).topic_errors:
+            if code not in {0, _EXISTS}:
+                message = f"the topic {name} could not be created: {text or for_code(code).__name__}"
+                if code in _REFUSED:
+                    message += "; a setting that this service does not let you choose is left out with --accept SETTING"
+                raise Unavailable(message)
+            if code == 0:
+                made.add(name)
+        there = await _all_of(admin, declared)
+    wrong = 0
+    for topic in declared:
+        said = differences(topic, there[topic.name])
+        if not said:
+            say(f"{topic.name}: {'created' if topic.name in made else 'is there, as declared'}\n")
+        for line in said:
+            say(f"{line}; it was not changed\n")
+        say("".join(f"{line}\n" for line in advice(topic, there[topic.name])))
+        wrong += len(said)
+    return 1 if wrong else 0
+
+
+async def _all_of(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
+    """Wait until the cluster shows all topics: brokers learn of new ones with a delay."""
+    deadline = time.monotonic() + _WAIT
+    while len(there := await _there(admin, declared)) < len(declared):
+        if time.monotonic() > deadline:
+            message = f"of {len(declared)} topics, the cluster shows {len(there)} after {_WAIT:.0f} s; try again"
+            raise Unavailable(message)
+        await asyncio.sleep(_PAUSE)
+    return there
+
+
+def _new(topic: TopicSpec) -> NewTopic:
+    # -1 means the cluster's default. Then the client needs a list of replicas, which may be empty.
+    replicas: dict[int, list[int]] | None = None if topic.replication else {}
+    return NewTopic(topic.name, topic.partitions, topic.replication or -1, replicas, dict(topic.asked))
+
+
+def _check(
+    declared: Sequence[TopicSpec], there: Mapping[str, ExistingTopic], say: Callable[[str], object], *, as_json: bool
+) -> int:
+    said = [line for topic in declared for line in differences(topic, there.get(topic.name))]
+    better = [line for topic in declared for line in advice(topic, there.get(topic.name))]
+    if as_json:
+        say(json.dumps({"differences": said, "advice": better}, indent=2) + "\n")
+    else:
+        say("".join(f"{line}\n" for line in said) or f"{len(declared)} topics are as declared\n")
+        say("".join(f"{line}\n" for line in better))
+    return 1 if said else 0
+
+
+def _show(
+    declared: Sequence[TopicSpec], there: Mapping[str, ExistingTopic], say: Callable[[str], object], *, as_json: bool
+) -> int:
+    shown = [_shown(topic, there.get(topic.name)) for topic in declared]
+    if as_json:
+        say(json.dumps(shown, indent=2) + "\n")
+        return 0
+    for topic in shown:
+        size = f"{topic['partitions']} partitions, {topic['replication']} replicas" if topic["there"] else "is missing"
+        say(f"{topic['name']}: {size}\n")
+        say("".join(f"  {name}={value}\n" for name, value in topic["settings"].items()))
+    return 0
+
+
+def _shown(topic: TopicSpec, there: ExistingTopic | None) -> dict[str, Any]:
+    names = dict.fromkeys([*topic.settings, *topic.advised, IN_SYNC])
+    return {
+        "name": topic.name,
+        "there": there is not None,
+        "partitions": there.partitions if there else 0,
+        "replication": there.replication if there else 0,
+        "settings": {name: there.settings.get(name, "") for name in names} if there else {},
+    }
+
+
+def repartition(settings: Settings, options: argparse.Namespace) -> int:
+    """Copy the log to new topics; return the exit code."""
+    prepare_client()
+    fresh = replace(settings, partitions=_number(options.to_partitions), topic_prefix=options.to_prefix)
+    old, new = cluster(settings), cluster(fresh)
+    if old.prefix == new.prefix:
+        message = "--to-prefix must be another prefix than MNEMOLOG_TOPIC_PREFIX: the old topics stay as they are"
+        raise BadConfiguration(message)
+    made = argparse.Namespace(verb="create", json=False, replication=options.replication, min_insync=options.min_insync)
+    if asyncio.run(run(fresh, made, lambda _: None)):
+        message = f"there are topics under {new.prefix} already, with other settings: see mnemolog topics check"
+        raise Unavailable(message)
+    facts, used = asyncio.run(_moved(old, new))
+    sys.stdout.write(
+        f"{facts:,} facts and {used:,} usage records are under {new.prefix} in {new.partitions} partitions; the heads"
+        f" of all slots are equal\nstart everything with MNEMOLOG_TOPIC_PREFIX={new.prefix} and"
+        f" MNEMOLOG_PARTITIONS={new.partitions}\n"
+    )
+    return 0
+
+
+def _number(text: str) -> int:
+    try:
+        partition_of(0, int(text))
+    except ValueError as error:
+        message = f"--to-partitions is wrong: {error}"
+        raise BadConfiguration(message) from None
+    return int(text)
+
+
+async def _moved(old: Cluster, new: Cluster) -> tuple[int, int]:
+    source, target = KafkaLog(old), KafkaLog(new)
+    before, after = KafkaUsage(old), KafkaUsage(new)
+    try:
+        with Bar() as bar:
+            await source.start()
+            await target.start()
+            facts = await move(PartitionedLog(source, old.partitions), PartitionedLog(target, new.partitions), bar.tell)
+            records = await before.records(UsageWanted())
+            await after.write(records)
+            await after.write_uses(await before.uses())
+        return facts, len(records)
+    finally:
+        for one in (source, target, before, after):
+            await one.close()
+
+
+def add_topics(parser: argparse.ArgumentParser) -> None:
+    """Add the verbs of `mnemolog topics`."""
+    group = verbs(parser)
+    create = sub(group, "create", "create missing topics; existing ones are never changed")
+    check = sub(group, "check", "compare the cluster with the declaration; exit code 1 if anything differs")
+    show = sub(group, "show", "print the topics in the cluster, with their effective settings")
+    for command, verb in ((create, "create"), (check, "check"), (show, "show")):
+        command.add_argument("--kafka", metavar="SERVERS", help="bootstrap servers, host:port, separated by commas")
+        command.add_argument("--partitions", metavar="N", help="partitions of every topic, a power of two")
+        command.add_argument("--config", metavar="FILE", type=Path, help="a TOML file of settings")
+        command.set_defaults(run=_run_topics, verb=verb, replication=0, min_insync=0, json=False)
+    move = sub(
+        group,
+        "repartition",
+        "move the log into new topics with another number of partitions; stop everything else first",
+    )
+    move.add_argument(
+        "--to-partitions", required=True, metavar="N", help="partitions of the new topics, a power of two"
+    )
+    move.add_argument("--to-prefix", required=True, metavar="P", help="the prefix of the new topics' names")
+    move.add_argument("--config", metavar="FILE", type=Path, help="a TOML file of settings")
+    move.set_defaults(run=_run_repartition)
+    for command in (create, check, move):
+        command.add_argument("--replication", type=int, default=0, metavar="N", help="replicas of each; production: 3")
+        command.add_argument(
+            "--min-insync", type=int, default=0, metavar="N", help="replicas that a write waits for; production: 2"
+        )
+    for command in (create, check):
+        command.add_argument(
+            "--accept",
+            action="append",
+            metavar="SETTING",
+            help="a setting that a managed service does not let you choose, such as compression.type; may be repeated",
+        )
+    for command in (check, show):
+        as_json(command)
+
+
+def _run_topics(settings: Settings, options: argparse.Namespace) -> int:
+    return asyncio.run(run(settings, options, sys.stdout.write))
+
+
+def _run_repartition(settings: Settings, options: argparse.Namespace) -> int:
+    return repartition(settings, options)

@@ -1,0 +1,130 @@
+"""`mnemolog vectors`: build an index for another embedding model, and measure a Qdrant server's approximate index.
+
+In a data folder, the new index is built while the server uses the old one. The code for Qdrant servers is in
+`mnemolog.cli.vectors_qdrant`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import sys
+from contextlib import AsyncExitStack
+from dataclasses import replace
+
+from mnemolog.cli.terminal.options import as_json, common, count, runtime, sub, verbs
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.edge_index.folder import Identity, identity_in
+from mnemolog.projections.edge_index.index import EdgeVectors
+from mnemolog.projections.edge_index.migration import beside, drop, hand_over, is_ready, left_beside, mark_ready
+from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.projections.vectors.reindexing import Compared, Index, Reindexing
+from mnemolog.runtime.data_folder import Folder, existing
+from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.search.model import load_embedder, load_indexed
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+
+
+async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int:
+    """Build an index beside the current one, or delete unused ones; return the exit code. Raises Unavailable."""
+    folder = existing(settings)
+    if options.drop:
+        return _drop_in_folder(folder)
+    embedder = load_embedder(replace(settings, model=options.model))
+    wanted = Identity(embedder.model, embedder.dimension)
+    if identity_in(folder.vectors) == wanted:
+        sys.stdout.write(f"{embedder.model} is the current model already\n")
+        return 0
+    async with AsyncExitStack() as stack:
+        vectors = EdgeVectors.open(beside(folder.vectors, wanted), model=wanted.model, dimension=wanted.dimension)
+        stack.push_async_callback(vectors.close)
+        log, store = folder.log(), SqliteStore(folder.connection)
+        stack.push_async_callback(log.close)
+        stack.push_async_callback(store.close)
+        old = await _old(settings, folder, stack)
+        with Bar() as bar:
+            work = Reindexing(log, store, 1, bar.tell, 0)
+            new = Index(vectors, embedder)
+            await work.fill(new)
+            compared = await work.compare(new, old)
+            if compared.good or options.accept:
+                await work.fill(new)
+                mark_ready(beside(folder.vectors, wanted))
+    hand_over(beside(folder.vectors, wanted))
+    return _told(compared, options.model, ready=is_ready(folder.vectors, wanted))
+
+
+def _drop_in_folder(folder: Folder) -> int:
+    left = left_beside(folder.vectors)
+    for made in left:
+        drop(made)
+        sys.stdout.write(f"{made} is dropped\n")
+    if not left:
+        sys.stdout.write("there is no unused index; a server deletes its old one when it starts to use the new one\n")
+    return 0
+
+
+async def _old(settings: Settings, folder: Folder, stack: AsyncExitStack) -> Index | None:
+    """Return the current index, if no server has it open and the settings name its model."""
+    held = identity_in(folder.vectors)
+    if held is None:
+        return None
+    try:
+        embedder = load_indexed(settings, [held.model])
+        if Identity(embedder.model, embedder.dimension) != held:
+            return None
+        vectors = EdgeVectors.open(folder.vectors, model=held.model, dimension=held.dimension)
+    except Unavailable:
+        sys.stderr.write("a server has the old index open, so the new one is only compared with the texts\n")
+        return None
+    stack.push_async_callback(vectors.close)
+    return Index(vectors, embedder)
+
+
+def _told(compared: Compared, model: str, *, ready: bool) -> int:
+    sys.stdout.write(compared.text())
+    if not ready:
+        sys.stderr.write(
+            "the new index will not be used; run again with --accept to use it, or with --drop to delete it\n"
+        )
+        return 1
+    sys.stdout.write(
+        f"it is ready. Restart the server with MNEMOLOG_MODEL={model}: it then replaces the old index by the new one.\n"
+        "Do so soon: what is erased in the meantime leaves the new index only then. After three days\n"
+        "without that restart the new index is deleted; --drop does so at once.\n"
+    )
+    return 0
+
+
+def add_vectors(parser: argparse.ArgumentParser) -> None:
+    """Add the verbs of `mnemolog vectors`."""
+    group = verbs(parser)
+    migrate = sub(group, "migrate", "build an index for another model beside the current one, then use it")
+    migrate.add_argument("--model", required=True, help="the embedding model, as MNEMOLOG_MODEL would name it")
+    migrate.add_argument("--accept", action="store_true", help="use the new index even if it finds less")
+    migrate.add_argument("--drop", action="store_true", help="only remove indexes that are not in use")
+    common(migrate)
+    runtime(migrate, "where the index is")
+    migrate.set_defaults(run=_run_vectors)
+    recall = sub(group, "recall", "measure how much a Qdrant server's approximate index finds, for the largest owners")
+    recall.add_argument("--samples", type=count, default=50, metavar="N", help="queries of each kind (default 50)")
+    common(recall)
+    as_json(recall)
+    recall.set_defaults(run=_run_recall)
+
+
+def _run_vectors(settings: Settings, options: argparse.Namespace) -> int:
+    if settings.runtime == "embedded" and not settings.qdrant:
+        return asyncio.run(migrate_folder(settings, options))
+    from mnemolog.cli.vectors_qdrant import migrate
+
+    return asyncio.run(migrate(settings, options))
+
+
+def _run_recall(settings: Settings, options: argparse.Namespace) -> int:
+    if not settings.qdrant:
+        message = "MNEMOLOG_QDRANT names no Qdrant server: the index in a server's own process is always exact"
+        raise BadConfiguration(message)
+    from mnemolog.cli.vectors_qdrant import measure_recall
+
+    return asyncio.run(measure_recall(settings, options))

@@ -1,0 +1,136 @@
+"""Vectors on a Qdrant server: move them to another embedding model without a pause, and measure the index."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import sys
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import asdict, replace
+
+from qdrant_client import AsyncQdrantClient
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.embedding.model_files import as_indexed
+from mnemolog.projections.qdrant_index.client import Collection, as_made, counting, drop_others, models_in
+from mnemolog.projections.qdrant_index.index import EXACT_UP_TO
+from mnemolog.projections.qdrant_index.migration import IndexedModel, Migrated, Migration
+from mnemolog.projections.qdrant_index.recall import recalls
+from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.runtime.distributed.clients import app_name, cluster, prepare_client, store
+from mnemolog.runtime.distributed.qdrant import connected
+from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.search.model import load_embedder, load_indexed
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.workers.log.kafka import KafkaLog
+
+_CATCH_UP_SECONDS = 60.0
+_LOOK = 0.1
+
+
+async def migrate(settings: Settings, options: argparse.Namespace) -> int:
+    """Run `mnemolog vectors migrate`; return the exit code. Raises BadConfiguration, Unavailable."""
+    if not settings.qdrant:
+        message = "MNEMOLOG_QDRANT must name the Qdrant server whose vectors are to be replaced"
+        raise BadConfiguration(message)
+    async with AsyncExitStack() as stack:
+        client = connected(settings)
+        stack.push_async_callback(client.close)
+        new = await _model(settings, options.model, client)
+        now = await counting(client, new.collection)
+        if options.drop:
+            return await _drop(client, new.collection, now)
+        if now == new.collection.name:
+            sys.stdout.write(f"{new.embedder.model} is the current model already\n")
+            return 0
+        used = as_indexed(settings.model, await models_in(client, app_name(settings)))
+        old = await _model(settings, used, client)
+        log, views = await stack.enter_async_context(_followed(settings))
+        with Bar() as bar:
+            known = old if old.collection.name == now else None
+            migration = Migration(client, log, views, known, new, settings.partitions, bar.tell)
+            return _shown(await migration.run(accept=options.accept), options.model)
+
+
+async def _model(settings: Settings, name: str, client: AsyncQdrantClient) -> IndexedModel:
+    embedder = load_embedder(replace(settings, model=name))
+    wanted = Collection(app_name(settings), embedder.model, embedder.dimension)
+    return IndexedModel(embedder, await as_made(client, wanted))
+
+
+@asynccontextmanager
+async def _followed(settings: Settings) -> AsyncIterator[tuple[KafkaLog, RedisStore]]:
+    prepare_client()
+    log, views = KafkaLog(cluster(settings)), store(settings)
+    try:
+        await log.start()
+        await _caught_up(log, views, range(settings.partitions))
+        yield log, views
+    finally:
+        await views.close()
+        await log.close()
+
+
+async def _caught_up(log: KafkaLog, views: RedisStore, partitions: range) -> None:
+    """Wait until the views include everything that is in the log now, or the index would be incomplete.
+
+    Raises Unavailable.
+    """
+    deadline = asyncio.get_running_loop().time() + _CATCH_UP_SECONDS
+    for partition in partitions:
+        views.expect(partition, await log.end(partition))
+        while True:
+            try:
+                await views.reached(partition)
+                break
+            except Unavailable:
+                if asyncio.get_running_loop().time() > deadline:
+                    raise
+            await asyncio.sleep(_LOOK)
+
+
+async def _drop(client: AsyncQdrantClient, wanted: Collection, now: str | None) -> int:
+    if now != wanted.name:
+        message = f"{wanted.model} is not the current model; run `mnemolog vectors migrate` without --drop first"
+        raise Unavailable(message)
+    dropped = await drop_others(client, wanted)
+    sys.stdout.write("".join(f"{name} is dropped\n" for name in dropped) or "nothing is left to drop\n")
+    return 0
+
+
+def _shown(done: Migrated, model: str) -> int:
+    sys.stdout.write(done.compared.text())
+    if not done.moved:
+        sys.stderr.write(
+            "the new index will not be used; run again with --accept to use it, or with --drop and the current\n"
+            "--model to delete it\n"
+        )
+        return 1
+    sys.stdout.write(
+        f"the new index is in use. Restart workers and gateways with MNEMOLOG_MODEL={model}, the workers first;\n"
+        f"when the last of them has it, run `mnemolog vectors migrate --model {model} --drop`\n"
+    )
+    return 0
+
+
+async def measure_recall(settings: Settings, options: argparse.Namespace) -> int:
+    """Run `mnemolog vectors recall`; return the exit code. Raises Unavailable."""
+    client = connected(settings)
+    try:
+        embedder = load_indexed(settings, await models_in(client, app_name(settings)))
+        collection = Collection(app_name(settings), embedder.model, embedder.dimension)
+        found = await recalls(client, await as_made(client, collection), samples=options.samples)
+    finally:
+        await client.close()
+    if options.json:
+        sys.stdout.write(json.dumps([asdict(one) for one in found]) + "\n")
+        return 0
+    for one in found:
+        how = "searched exactly" if settings.search_exact or one.memories <= EXACT_UP_TO else "searched by the index"
+        sys.stdout.write(
+            f"{one.memories:>12,} memories, {how}: the index finds {one.near:.1%} near the data,"
+            f" {one.between:.1%} between\n"
+        )
+    return 0

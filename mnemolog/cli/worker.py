@@ -1,0 +1,28 @@
+"""`mnemolog worker`: run one role of the distributed runtime."""
+
+from __future__ import annotations
+
+import argparse
+
+from mnemolog.cli.terminal.options import common
+from mnemolog.runtime.settings.settings import Settings
+
+
+def add_worker(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog worker`."""
+    roles = ["sequencer", "projector", "vectors", "retention", "extraction", "audit", "all"]
+    parser.add_argument("role", choices=roles, help="what this process does")
+    common(parser)
+    parser.set_defaults(run=_run_worker)
+
+
+def _run_worker(settings: Settings, options: argparse.Namespace) -> int:
+    if options.role == "audit":
+        from mnemolog.cli.audit.proof import work
+
+        work(settings)
+        return 0
+    from mnemolog.runtime.distributed.worker import run
+
+    run(settings, options.role)
+    return 0

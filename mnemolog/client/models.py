@@ -1,0 +1,184 @@
+"""What the clients return: plain objects, made from the JSON of the native routes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Generic, TypeVar
+
+Json = dict[str, Any]
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A memory in its present state. `version` starts with 1 and rises with each write."""
+
+    id: str
+    text: str
+    user: str
+    agent: str
+    key: str | None
+    metadata: Json
+    created: datetime
+    updated: datetime
+    version: int
+
+
+@dataclass(frozen=True, slots=True)
+class Hit(Entry):
+    """A search result.
+
+    `score` is for ranking the results of one search. `similarity` says how close the meanings are, from 0 to 1; None if
+    only words were compared.
+    """
+
+    score: float
+    similarity: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A message of a conversation. `number` is its place in the conversation, starting with 0."""
+
+    id: str
+    role: str
+    text: str
+    metadata: Json
+    created: datetime
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class ConversationSummary:
+    """A conversation in a list: its name, whose it is, how many messages it has, and when the first and last came."""
+
+    name: str
+    user: str
+    agent: str
+    messages: int
+    created: datetime
+    updated: datetime
+
+
+@dataclass(frozen=True, slots=True)
+class Version:
+    """A memory at an earlier time: its text, since when, and who wrote it. `changes` lists the changed fields."""
+
+    version: int
+    text: str
+    time: datetime | None
+    actor: str | None
+    changes: list[Json]
+
+
+@dataclass(frozen=True, slots=True)
+class Person:
+    """A user about whom there is data, with the number of memories, messages, memory spaces and sessions."""
+
+    user: str
+    memories: int
+    messages: int
+    spaces: int
+    sessions: int
+
+
+@dataclass(frozen=True, slots=True)
+class Forgotten:
+    """What an erasure has hidden: the number of agents, memory spaces, own sessions, and events in others' sessions.
+
+    `id` identifies the erasure, for a receipt. `credentials` is the number of revoked ones.
+    """
+
+    id: str | None
+    agents: int
+    spaces: int
+    sessions: int
+    events: int
+    credentials: int
+
+
+class Page(list[T], Generic[T]):
+    """A list with one page. `next` is the value of `after` for the next page, or None."""
+
+    def __init__(self, items: Iterable[T] = (), following: str | None = None) -> None:
+        """`following` becomes `next`."""
+        super().__init__(items)
+        self.next = following
+
+
+class Hits(list[Hit]):
+    """The results of a search, best first. `missing` is the number of new memories that are not in the index yet."""
+
+    def __init__(self, items: Iterable[Hit] = (), missing: int = 0) -> None:
+        """`missing` is the number of memories that were not searched."""
+        super().__init__(items)
+        self.missing = missing
+
+
+# ---- from JSON -------------------------------------------------------------------------------------------------------
+
+
+def entry(said: Mapping[str, Any]) -> Entry:
+    """Return a memory."""
+    return Entry(**_known(said))
+
+
+def hit(said: Mapping[str, Any]) -> Hit:
+    """Return a hit."""
+    return Hit(**_known(said), score=said["score"], similarity=said["similarity"])
+
+
+def hits(said: Mapping[str, Any]) -> Hits:
+    """Return search results."""
+    return Hits(map(hit, said["items"]), said["missing"])
+
+
+def message(said: Mapping[str, Any]) -> Message:
+    """Return a message."""
+    fields = {name: said[name] for name in ("id", "role", "text", "metadata", "number")}
+    return Message(**fields, created=datetime.fromisoformat(said["created"]))
+
+
+def conversation(said: Mapping[str, Any]) -> ConversationSummary:
+    """Return a conversation of a list."""
+    created, updated = (datetime.fromisoformat(said[name]) for name in ("created", "updated"))
+    return ConversationSummary(said["name"], said["user"], said["agent"], said["messages"], created, updated)
+
+
+def version(said: Mapping[str, Any]) -> Version:
+    """Return a version."""
+    time = None if said["time"] is None else datetime.fromisoformat(said["time"])
+    return Version(said["version"], said["text"], time, said["actor"], said["changes"])
+
+
+def person(said: Mapping[str, Any]) -> Person:
+    """Return a user with counts."""
+    return Person(**{name: said[name] for name in Person.__annotations__})
+
+
+def forgotten(said: Mapping[str, Any]) -> Forgotten:
+    """Return the result of an erasure."""
+    erased = {name: said["erased"][name] for name in Forgotten.__annotations__ if name != "id"}
+    return Forgotten(id=said.get("id"), **erased)
+
+
+def versions(said: Mapping[str, Any]) -> list[Version]:
+    """Return all versions."""
+    return [version(one) for one in said["items"]]
+
+
+def page(read: Callable[[Mapping[str, Any]], T]) -> Callable[[Mapping[str, Any]], Page[T]]:
+    """Return a function that reads a page of items, given the one for an item."""
+    return lambda said: Page(map(read, said["items"]), said.get("next"))
+
+
+def nothing(said: object) -> None:
+    """Return None: the response has no body."""
+
+
+def _known(said: Mapping[str, Any]) -> Json:
+    fields = {name: said[name] for name in ("id", "text", "user", "agent", "key", "metadata", "version")}
+    times = {name: datetime.fromisoformat(said[name]) for name in ("created", "updated")}
+    return fields | times

@@ -1,0 +1,74 @@
+"""What reads ask for most, in memory: rows that were just written, and who may come in.
+
+Only for a store whose tables one process alone writes, through one connection.
+
+1. Who has written something is answered with it: its row is read once more, just after the commit.
+2. Every request asks for a credential's row. These rows change seldom; while a batch changes any of them, and until it
+   is committed and known here, the table itself is asked. So nothing is answered that a finished commit has taken away.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import OrderedDict
+from collections.abc import Mapping, Sequence
+
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.ports.storage import Row
+from mnemolog.domain.values.view_ops import Op
+
+Page = Sequence[tuple[int, str, Row]]
+_ROWS, _LONGEST = 2_000, 2_000
+"""How many rows are kept, and how many characters one may have."""
+_PAGES = 10_000
+
+
+class RowCache:
+    """Any thread reads; the one that writes tells of each batch before its commit and after it."""
+
+    def __init__(self, kinds: Sequence[str] = ()) -> None:
+        """Take the kinds of rows whose indexes are read all the time."""
+        self._within = tuple(f"/{kind}/" for kind in kinds)
+        self._named = tuple(f'["{kind}",' for kind in kinds)
+        self._lock = threading.Lock()
+        self._rows = OrderedDict[str, str]()
+        self._pages: dict[object, Page] | None = {}
+
+    def rows(self, keys: Sequence[str]) -> Sequence[Row | None]:
+        """Return all of these rows as the last batch has left them; nothing if one is not known."""
+        with self._lock:
+            found = [self._rows[key] for key in keys if key in self._rows]
+        return [canonical_json.reread(text) for text in found] if len(found) == len(keys) else ()
+
+    def pages(self, index: str) -> dict[object, Page] | None:
+        """Return where pages of an index are kept, for as long as they are right; None if they are not kept.
+
+        Who reads the table puts the page into what was returned here before: that is given up if it has changed since.
+        """
+        pages = self._pages if index.startswith(self._named) else None
+        if pages is not None and len(pages) >= _PAGES:
+            pages.clear()
+        return pages
+
+    def changing(self, ops: Sequence[Op]) -> None:
+        """Forget what a batch is about to change."""
+        with self._lock:
+            for op in ops:
+                self._rows.pop(op.key, None)
+        if any(part in op.key for op in ops for part in self._within):
+            self._pages = None
+
+    def changed(self, rows: Mapping[str, str]) -> None:
+        """Take the rows of a batch that is committed."""
+        with self._lock:
+            self._rows.update((key, text) for key, text in rows.items() if len(text) <= _LONGEST)
+            while len(self._rows) > _ROWS:
+                self._rows.popitem(last=False)
+        if self._pages is None:
+            self._pages = {}
+
+    def forget(self) -> None:
+        """Forget everything, until the next batch."""
+        with self._lock:
+            self._rows.clear()
+        self._pages = None

@@ -1,0 +1,116 @@
+"""What a store answers from memory: never anything that a finished commit has changed or taken away."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mnemolog.domain.ports.storage import Checkpoint
+from mnemolog.domain.values.records import Position
+from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank
+from mnemolog.projections.stores import row_cache
+from mnemolog.projections.stores.row_cache import RowCache
+from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.projections.views import keys
+from mnemolog.workers.log.sqlite import connect
+
+pytestmark = pytest.mark.unit
+KEY, INDEX = keys.token("acme", "t-1"), keys.index("token", "hash")
+CREATED: Sequence[Op] = (Put(KEY, {"id": "t-1"}), Rank(KEY, "credential", INDEX, 1))
+
+
+class Opened:
+    """A store that remembers, and how often its tables are read."""
+
+    def __init__(self, folder: Path) -> None:
+        """Open it, with one token."""
+        self.reads = 0
+        self.store = SqliteStore(lambda: connect(folder / "m.db", durable=False), RowCache(("token",)))
+        read = self.store._read
+
+        def counted(ask: Any) -> Any:
+            self.reads += 1
+            return read(ask)
+
+        self.store._read = counted  # type: ignore[method-assign]
+        self.at = 0
+        self.apply(*CREATED)
+
+    def apply(self, *ops: Op) -> None:
+        """Apply one more batch."""
+        self.at += 1
+        checkpoint = Checkpoint(self.at, Position(0, self.at))
+        assert asyncio.run(self.store.apply(0, self.at - 1, ops, checkpoint)) == "applied"
+
+    def page(self) -> Sequence[object]:
+        """Ask for the token, as authentication does."""
+        return asyncio.run(self.store.page(0, INDEX, limit=1))
+
+
+@pytest.fixture
+def opened(tmp_path: Path) -> Any:
+    """Give an open store."""
+    found = Opened(tmp_path)
+    yield found
+    asyncio.run(found.store.close())
+
+
+def test_guarantee_a_revoked_credential_opens_nothing_a_request_later(opened: Opened) -> None:
+    """It is read once, also while others write, and asked for again as soon as it has changed."""
+    assert opened.page() == [(1, KEY, {"id": "t-1"})]
+    before = opened.reads
+    opened.apply(Put("acme/memory/m", {"text": "something else"}))
+    assert opened.page() == [(1, KEY, {"id": "t-1"})]
+    assert opened.reads == before
+    opened.apply(Drop(KEY))
+    assert opened.page() == []
+    opened.apply(*CREATED)
+    assert opened.page() == [(1, KEY, {"id": "t-1"})]
+
+
+def test_a_credential_that_is_revoked_while_it_is_read_is_not_kept(
+    opened: Opened, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The request under way may still pass; the next one does not."""
+    read = opened.store._page
+
+    async def interrupted(*asked: Any) -> Any:
+        found = await read(*asked)
+        monkeypatch.undo()
+        await asyncio.to_thread(opened.apply, Drop(KEY))
+        return found
+
+    monkeypatch.setattr(opened.store, "_page", interrupted)
+    assert opened.page() == [(1, KEY, {"id": "t-1"})]
+    assert opened.page() == []
+
+
+def test_rows_are_answered_as_the_last_batch_left_them(opened: Opened, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All of those that are asked for are known, or the tables are read."""
+
+    def rows(*wanted: str) -> Sequence[object]:
+        return asyncio.run(opened.store.rows(0, wanted))
+
+    opened.apply(Put("a", {"n": 1}), Put("b", {"n": 2}))
+    before = opened.reads
+    assert rows("b", "a") == [{"n": 2}, {"n": 1}]
+    assert opened.reads == before
+    assert rows("a", "c") == [{"n": 1}, None]
+    opened.apply(Drop("a"), Put("b", {"m": 3}))
+    assert rows("a", "b") == [None, {"n": 2, "m": 3}]
+    monkeypatch.setattr(row_cache, "_ROWS", 1)
+    opened.apply(Put("d", {"n": 4}), Put("e", {"n": 5}))
+    assert rows("d", "e", "b") == [{"n": 4}, {"n": 5}, {"n": 2, "m": 3}]
+    assert len(opened.store._fresh._rows) == 1  # type: ignore[union-attr]
+
+
+def test_cleared_views_are_cleared_in_memory_too(opened: Opened) -> None:
+    """They are filled anew from the log."""
+    assert opened.page()
+    opened.store.clear()
+    assert opened.page() == []
+    assert asyncio.run(opened.store.rows(0, [KEY])) == [None]
