@@ -92,8 +92,21 @@ class StoreQueries:
         partitions, index, _ = self._narrowest("messages", tenant, wanted)
         below = None if after is None else (after.created, names.message(tenant, after.id))
         if await self._hiding(partitions, tenant, wanted):
-            return talks_of(await self.messages(tenant, wanted, 0, None), below, tenant)[:limit]
-        return await newest_talks(self._store, partitions, TalksAsked(tenant, index, limit, below))
+            talks = talks_of(await self.messages(tenant, wanted, 0, None), below, tenant)[:limit]
+        else:
+            talks = await newest_talks(self._store, partitions, TalksAsked(tenant, index, limit, below))
+        return [
+            talk._replace(title=await self.title(tenant, talk.last["agent"], talk.last["invoker"], talk.last["group"]))
+            for talk in talks
+        ]
+
+    async def title(self, tenant: str, agent: str, invoker: str, group: str) -> str | None:
+        """Return the title that a conversation was given last, or None."""
+        partition = self._of_slot(slot_of(tenant, agent, invoker))
+        index = names.titles(tenant, agent, invoker, group)
+        page = await self._store.page(partition, index, limit=1, newest_first=True)
+        row = await self.message(tenant, page[0][2]["id"]) if page else None  # None while its owner is being erased
+        return row["title"] if row else None
 
     async def count_messages(self, tenant: str, wanted: Filter) -> int:
         """Count messages."""
@@ -270,6 +283,9 @@ class StoreQueries:
         """Return the partitions and the index for a filter, and the conditions left to check row by row."""
         agent, invoker, group = wanted.agent, wanted.invoker, wanted.group
         rest = _equal(role=wanted.role) + wanted.contains + meeting(wanted.where)
+        if wanted.given is not None:
+            owned = _equal(agent=agent, invoker=invoker, group=group)
+            return range(self._partitions), names.answers(tenant, wanted.given), owned + rest
         if agent is not None and invoker is not None:
             here = (self._of_slot(slot_of(tenant, agent, invoker)),)
             if group is not None:

@@ -38,6 +38,16 @@ def message(tenant: str, identifier: str) -> str:
     return f"{tenant}/message/{identifier}"
 
 
+def answers(tenant: str, identifier: str) -> str:
+    """Return the index of the messages whose writers were given this memory or message."""
+    return index("answers", tenant, identifier)
+
+
+def titles(tenant: str, agent: str, invoker: str, group: str) -> str:
+    """Return the index of a conversation's messages that carry a title."""
+    return index("titles", tenant, agent, invoker, group)
+
+
 def space(tenant: str, identifier: str) -> str:
     """Return the key of a space's row."""
     return f"{tenant}/space/{identifier}"

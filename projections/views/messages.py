@@ -30,13 +30,20 @@ def view(fact: Fact) -> Sequence[Op]:
                 "number": added.number,
                 "ordinal": fact.ordinal,
                 **elsewhere("said", added.created),
+                **added.model_dump(include={"name", "title", "given"}, exclude_none=True),
             }
             group = keys.index("messages", tenant, "group", added.agent, added.invoker, added.group)
-            return [
+            ops = [
                 Put(key, row),
                 *places(key, "messages", tenant, added.agent, added.invoker, fact.time),
                 Rank(key, "group", group, fact.time),
             ]
+            if added.title is not None:
+                ops.append(Rank(key, "title", keys.titles(tenant, added.agent, added.invoker, added.group), fact.time))
+            # A row is in one index of a family, so each given id needs a family of its own.
+            for nth, given in enumerate(dict.fromkeys(one.id for one in added.given or ())):
+                ops.append(Rank(key, f"given/{nth}", keys.answers(tenant, given), fact.time))
+            return ops
         case MessageErased(took=took):
             return [Drop(keys.message(tenant, message_of(gone.subject))) for gone in took]
         case _:

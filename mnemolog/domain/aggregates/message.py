@@ -5,6 +5,7 @@
 2. When its last message is erased, the group has ended. The next message of the same conversation opens a new group,
    numbered from 0.
 3. A message's number is in its fact, so erasing an earlier message renumbers none (guarantee 1).
+4. A message may carry the conversation's title; the newest one counts. So a title is erased with the messages.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from mnemolog.domain.values.schema import Command, Id, Instant, Json, Name, Part
 from mnemolog.domain.values.streams import own_id, stream, tenant_of
 
 MessageRole = Literal["USER", "ASSISTANT", "SYSTEM", "TOOL"]
+GIVEN_LIMIT = 100
 
 # ---- commands --------------------------------------------------------------------------------------------------------
 
@@ -52,13 +54,27 @@ class MessageTarget(Target):
     message: Id
 
 
+class Given(Part):
+    """A memory in one of its versions, or a message (version 1), that the writer of an answer was given."""
+
+    id: Annotated[str, Field(pattern=r"^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$")]
+    version: Annotated[int, Field(ge=1, lt=2**53)]
+
+
 class NewMessage(Part):
-    """A message as the caller said it; `created` is when it was said, if that was elsewhere and before."""
+    """A message as the caller sent it.
+
+    `created`: when it was said, if it comes from another system. `name`: its speaker. `title`: the conversation's title
+    from now on. `given`: what its writer was given to answer with; an empty list records that there was nothing.
+    """
 
     role: MessageRole
     content: Annotated[str, Field(min_length=1)]
     metadata: Json | None = None
     created: Instant | None = None
+    name: Name | None = None
+    title: Name | None = None
+    given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] | None = None
 
 
 class AddMessage(Command):
@@ -108,6 +124,9 @@ class MessageAdded(Payload):
     content: str
     metadata: Json | None = None
     created: str | None = None
+    name: str | None = None
+    title: str | None = None
+    given: list[Given] | None = None
 
 
 class MessageErased(ranges.Erased):

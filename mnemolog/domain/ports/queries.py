@@ -38,8 +38,15 @@ class MemoryRow(TypedDict):
     known: NotRequired[int]
 
 
+class GivenRow(TypedDict):
+    """A version of a memory, or a message, that the writer of an answer was given."""
+
+    id: str
+    version: int
+
+
 class MessageRow(TypedDict):
-    """A message. `said`: when it was said, if it was imported from another system."""
+    """A message. `said`: when it was said, if it was imported from another system. `name`: its speaker."""
 
     id: str
     agent: str
@@ -51,6 +58,9 @@ class MessageRow(TypedDict):
     created: int
     number: int
     said: NotRequired[int]
+    name: NotRequired[str]
+    title: NotRequired[str]
+    given: NotRequired[list[GivenRow]]
 
 
 class SpaceRow(TypedDict):
@@ -140,7 +150,8 @@ class KeyRow(TypedDict):
 class Filter:
     """Which memories or messages; None means any. `contains`: exact parts of `content` or `metadata`.
 
-    `key` is the key of a memory, and `where` a condition on the metadata.
+    `key` is the key of a memory, and `where` a condition on the metadata. `given`: only messages whose writers were
+    given the memory or message with this id.
     """
 
     agent: str | None = None
@@ -150,6 +161,7 @@ class Filter:
     contains: tuple[Match, ...] = ()
     where: Condition | None = None
     key: str | None = None
+    given: str | None = None
 
 
 class PageEnd(NamedTuple):
@@ -204,6 +216,7 @@ class Talk(NamedTuple):
     first: MessageRow
     last: MessageRow
     messages: int
+    title: str | None = None
 
 
 class Queries(Protocol):
@@ -247,6 +260,10 @@ class Queries(Protocol):
         `wanted` names the invoker, and the agent if only its conversations are wanted. With `after`, only those whose
         newest message is older than that one.
         """
+        ...
+
+    async def title(self, tenant: str, agent: str, invoker: str, group: str) -> str | None:
+        """Return a conversation's title, if it has one."""
         ...
 
     async def count_messages(self, tenant: str, wanted: Filter) -> int:
