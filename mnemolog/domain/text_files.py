@@ -30,6 +30,11 @@ _NO_TEXT = {
     b"SQLite format 3": "a database, no text",
 }
 _WIDE = {"utf-16", "utf-32"}
+_NO_CHARSETS = {
+    *("base64", "bz2", "hex", "quopri", "rot-13", "uu", "zlib"),
+    *("idna", "punycode", "raw-unicode-escape", "undefined", "unicode-escape"),
+}
+"""Codecs that Python knows by name, though no file is written in them."""
 _END_OF_DOS = "\x1a"
 
 
@@ -43,27 +48,38 @@ def lines(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
 
     `encoding` is what the file's owner says of it. Raises Malformed for what is no text.
     """
-    decoder, rest = None, ""
+    pieces: list[str] = []
+    for text in decode_blocks(blocks, encoding):
+        *ends, rest = text.split("\n")
+        for end in ends:
+            yield "".join([*pieces, end])
+            pieces.clear()
+        pieces.append(rest)
+    if last := "".join(pieces).rstrip(_END_OF_DOS):
+        yield last
+
+
+def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
+    """Yield the text of each block, with line feeds as line ends. Raises Malformed for what is no text."""
+    decoder, held = None, ""
     for block in chain(blocks, [None]):
         if decoder is None and block is not None:
             found, mark = _encoding(block)
             name = codecs.lookup(encoding or found).name
+            if name in _NO_CHARSETS:
+                raise LookupError(name)
             # What cannot be decoded stays as half of a surrogate pair, which no text has: `checked` finds its place.
             decoder = codecs.getincrementaldecoder(name)("surrogatepass" if name[:6] in _WIDE else "surrogateescape")
             block = block[mark:] if name == found else block  # noqa: PLW2901 -- the rest of it
         if decoder is None:
             return
         try:
-            text = rest + decoder.decode(block or b"", final=block is None)
-        except UnicodeDecodeError:
+            text = held + decoder.decode(block or b"", final=block is None)
+        except UnicodeError:
             message = f"this begins like {name.upper()}, and is none"
             raise Malformed(message) from None
         held = "\r" if text.endswith("\r") and block is not None else ""  # half of a line end, perhaps
-        *whole, rest = text.removesuffix(held or "\n\r").replace("\r\n", "\n").replace("\r", "\n").split("\n")
-        rest += held
-        yield from whole
-    if rest := rest.rstrip(_END_OF_DOS):
-        yield rest
+        yield text.removesuffix(held).replace("\r\n", "\n").replace("\r", "\n")
 
 
 def checked(line: str, number: int) -> str:

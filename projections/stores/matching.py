@@ -10,7 +10,7 @@ from typing import Any
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.storage import Match, Row
-from mnemolog.domain.values.conditions import Condition
+from mnemolog.domain.values.conditions import AnyOf, Condition, parse_time
 
 _METADATA = "metadata"
 
@@ -55,8 +55,9 @@ def meeting(condition: Condition | None) -> tuple[Match, ...]:
 def _parts(condition: Condition) -> Iterator[str]:
     """Yield texts that occur in the JSON of all metadata that meet a condition."""
     for test in condition.tests:
-        if test.how == "$ne" or None in test.values:  # these also match metadata without the key
+        if isinstance(test, AnyOf) or test.how == "$nin" or None in test.values:  # these need no certain key
             continue
         yield canonical_json.text(test.key.rpartition(".")[2])[1:] + ":"
-        if test.how == "$in" and len(test.values) == 1 and isinstance(test.values[0], str):
-            yield canonical_json.text(test.values[0])
+        only = test.values[0] if test.how == "$in" and len(test.values) == 1 else None
+        if isinstance(only, str) and parse_time(only) is None:  # a time has many spellings
+            yield canonical_json.text(only)

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.conditions import Condition, value_at
+from mnemolog.domain.values.conditions import AnyOf, Condition, value_at
 
 Meeting = NDArray[np.bool_]
 
@@ -73,13 +73,19 @@ class Metadata:
         if name in self._known:
             self._known.move_to_end(name)
             return self._known[name]
-        found: Meeting = np.ones(len(self._texts), bool)
-        for test in condition.tests:
-            column = self._column(test.key)
-            found &= np.array([test.met_by(value) for value in column.values], bool)[column.places]
-        self._known[name] = found
+        found = self._known[name] = self._evaluate(condition)
         if len(self._known) > _MOST:
             self._known.popitem(last=False)
+        return found
+
+    def _evaluate(self, condition: Condition) -> Meeting:
+        found: Meeting = np.ones(len(self._texts), bool)
+        for test in condition.tests:
+            if isinstance(test, AnyOf):
+                found &= np.logical_or.reduce([self._evaluate(option) for option in test.options])
+            else:
+                column = self._column(test.key)
+                found &= np.array([test.met_by(value) for value in column.values], bool)[column.places]
         return found
 
     def _column(self, key: str) -> _Column:

@@ -3,21 +3,27 @@
     {"topic": "ui"}                                   the topic is "ui"
     {"topic": {"$in": ["ui", "ux"]}, "score": {"$gte": 3, "$lt": 10}}
     {"source.app": "mail"}                            as {"source": {"app": "mail"}}
+    {"$or": [{"topic": "ui"}, {"urgent": True}]}
 
-1. All conditions must be met. `$ne` means "not equal", and is also met if the key is missing. All other operators need
-   the key; but a missing key is equal to `None`.
-2. If the metadata contains a list, one matching item is enough; for `$ne`, no item may be equal.
-3. Numbers are compared only with numbers, and texts only with texts, character by character. `True` is not 1.
-4. The size of a condition is limited, so the cost of each comparison is, too.
+1. All keys must match. `$ne` and `$nin` are also met if the key is missing, which is equal to `None`.
+2. If the metadata contains a list, one matching item is enough; for `$ne` and `$nin`, no item may be equal.
+3. Numbers are compared with numbers, ISO-8601 times as times (UTC if they have no zone), and other texts character by
+   character. `True` is not 1.
+4. An operator may lack its dollar sign. Where the metadata has an object in that place, the word is a key of it.
+5. The size of a condition is limited, and counted while it is read.
 """
 
 from __future__ import annotations
 
 import math
 import operator
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import re
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NoReturn, cast
+from functools import cached_property
+from typing import Any, NoReturn
+
+from mnemolog.domain.values.times import from_text
 
 MOST_CONDITIONS = 50
 MOST_VALUES = 1_000
@@ -27,39 +33,53 @@ LONGEST = 4_096
 
 Value = str | int | float | bool | None
 
+_ORDERS: dict[str, Callable[[Any, Any], bool]] = {
+    "$gt": operator.gt,
+    "$gte": operator.ge,
+    "$lt": operator.lt,
+    "$lte": operator.le,
+}
+_SUBSTRINGS: dict[str, Callable[[str], str]] = {"$contains": str, "$icontains": str.casefold}
+OPERATORS = ("$eq", "$ne", *_ORDERS, "$in", "$nin", *_SUBSTRINGS)
+_SYMBOLS = {"=": "$eq", "==": "$eq", "!=": "$ne", ">": "$gt", ">=": "$gte", "<": "$lt", "<=": "$lte"}
+_SPELLINGS = {name[1:]: name for name in OPERATORS} | _SYMBOLS
+_DATE = re.compile(r"\d{4}-\d\d-\d\d(?:[T ]\d|$)")
 
-def _orders(compare: Callable[[Any, Any], bool]) -> Callable[[object, object], bool]:
-    def holds(found: object, wanted: object) -> bool:
-        alike = (_number(found) and _number(wanted)) or (isinstance(found, str) and isinstance(wanted, str))
-        return alike and compare(found, wanted)
 
-    return holds
+def parse_time(value: object) -> int | None:
+    """Return the time that a value of metadata spells, in µs, or None."""
+    if not isinstance(value, str) or not _DATE.match(value):
+        return None
+    try:
+        return from_text(value)
+    except (ValueError, OverflowError):
+        return None
 
 
-def _number(value: object) -> bool:
+def _is_number(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
-def _equal(found: object, wanted: object) -> bool:
-    return isinstance(found, bool) == isinstance(wanted, bool) and found == wanted
+def _equality_key(value: object) -> Hashable:
+    if isinstance(value, list | dict):
+        return ()  # equal to no value of a condition
+    if isinstance(value, bool):
+        return ("bool", value)
+    time = parse_time(value)
+    return value if time is None else ("time", time)
 
 
-_ORDERED = {
-    "$gt": _orders(operator.gt),
-    "$gte": _orders(operator.ge),
-    "$lt": _orders(operator.lt),
-    "$lte": _orders(operator.le),
-}
-OPERATORS = ("$ne", *_ORDERED, "$in")
-
-
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Comparison:
-    """A condition on one key; equality is `$in` with one value."""
+    """A condition on one key. `$eq` and `$ne` become `$in` and `$nin` with one value.
+
+    `spelling` is set if the operator was written without a dollar sign.
+    """
 
     key: str
     how: str
     values: tuple[Value, ...]
+    spelling: str | None = None
 
     def holds(self, metadata: Mapping[str, Any]) -> bool:
         """Tell whether the metadata meets it."""
@@ -67,19 +87,49 @@ class Comparison:
 
     def met_by(self, found: object) -> bool:
         """Tell whether a value of the key meets it."""
+        how = self.how
+        if self.spelling is not None and isinstance(found, Mapping):
+            found, how = found.get(self.spelling), "$in"
         items = found if isinstance(found, list) else (found,)
-        if self.how in _ORDERED:
-            compare = _ORDERED[self.how]
-            return any(compare(item, self.values[0]) for item in items)
-        equal = any(_equal(item, value) for item in items for value in self.values)
-        return equal is (self.how == "$in")
+        if how in _ORDERS:
+            return any(map(self._is_in_order, items))
+        if fold := _SUBSTRINGS.get(how):
+            part = fold(str(self.values[0]))
+            return any(isinstance(item, str) and part in fold(item) for item in items)
+        return self._keys.isdisjoint(map(_equality_key, items)) is (how == "$nin")
+
+    @cached_property
+    def _keys(self) -> frozenset[Hashable]:
+        return frozenset(map(_equality_key, self.values))
+
+    @cached_property
+    def _time(self) -> int | None:
+        return parse_time(self.values[0])
+
+    def _is_in_order(self, item: object) -> bool:
+        compare, bound = _ORDERS[self.how], self.values[0]
+        if self._time is not None and (time := parse_time(item)) is not None:
+            return compare(time, self._time)
+        alike = isinstance(item, str) if isinstance(bound, str) else _is_number(item)
+        return alike and compare(item, bound)
+
+
+@dataclass(frozen=True, slots=True)
+class AnyOf:
+    """Conditions of which one must be met."""
+
+    options: tuple[Condition, ...]
+
+    def holds(self, metadata: Mapping[str, Any]) -> bool:
+        """Tell whether the metadata meets one of them."""
+        return any(option.holds(metadata) for option in self.options)
 
 
 @dataclass(frozen=True, slots=True)
 class Condition:
     """A condition on the metadata of an entry."""
 
-    tests: tuple[Comparison, ...]
+    tests: tuple[Comparison | AnyOf, ...]
 
     def holds(self, metadata: Mapping[str, Any] | None) -> bool:
         """Tell whether the metadata meets all of it; missing metadata counts as empty."""
@@ -88,59 +138,81 @@ class Condition:
 
 def parse(where: Mapping[str, Any]) -> Condition:
     """Read a condition; an empty one is always met. Raises ValueError with the key in its text."""
-    tests = tuple(_tests("", where, 1))
-    if len(tests) > MOST_CONDITIONS:
-        message = f"`where` has {len(tests)} conditions; at most {MOST_CONDITIONS} are taken"
-        raise ValueError(message)
-    return Condition(tests)
+    return Condition(tuple(_Parser().parse_tests("", where, 1)))
 
 
-def _tests(key: str, asked: object, depth: int) -> Iterator[Comparison]:
-    if not isinstance(asked, Mapping):
-        yield (
-            Comparison(key, "$in", (_value(key, asked),))
-            if key
-            else _refuse("", "must be an object of keys and values")
-        )
-        return
-    if depth > DEEPEST:
-        _refuse(key, f"is nested more than {DEEPEST} levels deep")
-    if key and not asked:
-        _refuse(key, "must be compared with something; an empty object says nothing")
-    for name, value in asked.items():
-        if not isinstance(name, str) or not name or len(name) > LONGEST:
-            _refuse(key, f"has a key that is no text of 1 to {LONGEST} characters")
-        if name.startswith("$"):
-            yield _operation(key, name, value)
-        else:
-            yield from _tests(f"{key}.{name}" if key else name, value, depth + 1)
+class _Parser:
+    def __init__(self) -> None:
+        self._count = 0
+
+    def parse_tests(self, key: str, asked: object, depth: int) -> Iterator[Comparison | AnyOf]:
+        if not isinstance(asked, Mapping):
+            if not key:
+                _refuse("", "must be an object of keys and values")
+            yield self._parse_comparison(key, "$eq", asked)
+            return
+        if depth > DEEPEST:
+            _refuse(key, f"is nested more than {DEEPEST} levels deep")
+        if depth > 1 and not asked:
+            _refuse(key, "must be compared with something; an empty object says nothing")
+        for name, value in asked.items():
+            if not isinstance(name, str) or not name or len(name) > LONGEST:
+                _refuse(key, f"has a key that is no text of 1 to {LONGEST} characters")
+            if name in {"$and", "$or"} or (name.lower() in {"and", "or"} and _is_list(value)):
+                yield from self._parse_group(key, name, value, depth)
+            elif name.startswith("$"):
+                yield self._parse_comparison(key, name, value)
+            elif key and (how := _SPELLINGS.get(name.lower())) and _check_operand(how, value) is None:
+                yield self._parse_comparison(key, how, value, spelling=name)
+            else:
+                yield from self.parse_tests(f"{key}.{name}" if key else name, value, depth + 1)
+
+    def _parse_group(self, key: str, name: str, members: Any, depth: int) -> Sequence[Comparison | AnyOf]:
+        if not _is_list(members) or not members:
+            _refuse(key, f"needs a list of conditions after {name}")
+        parts = tuple(Condition(tuple(self.parse_tests(key, member, depth + 1))) for member in members)
+        return [AnyOf(parts)] if name.lower().endswith("or") else [test for part in parts for test in part.tests]
+
+    def _parse_comparison(self, key: str, how: str, operand: Any, spelling: str | None = None) -> Comparison:
+        self._count += 1
+        if self._count > MOST_CONDITIONS:
+            _refuse("", f"has {self._count} conditions or more; at most {MOST_CONDITIONS} are taken")
+        if not key:
+            _refuse(how, 'is no key of metadata: write {"key": {"$gte": 3}}, or join conditions with $and or $or')
+        if mistake := _check_operand(how, operand):
+            _refuse(key, mistake)
+        values = tuple(operand) if _is_list(operand) else (operand,)
+        return Comparison(key, {"$eq": "$in", "$ne": "$nin"}.get(how, how), values, spelling)
 
 
-def _operation(key: str, name: str, value: object) -> Comparison:
-    if not key:
-        _refuse(name, 'is no key of metadata: write {"key": {"$gte": 3}}; all keys of one `where` must hold')
-    if name not in OPERATORS:
-        _refuse(key, f"cannot be compared by {name}; there are {', '.join(OPERATORS)}")
-    if name == "$in":
-        if not isinstance(value, Sequence) or isinstance(value, str | bytes) or len(value) > MOST_VALUES:
-            _refuse(key, f"needs a list of at most {MOST_VALUES} values after $in")
-        return Comparison(key, name, tuple(_value(key, one) for one in value))
-    wanted = _value(key, value)
-    if name in _ORDERED and not (_number(wanted) or isinstance(wanted, str)):
-        _refuse(key, f"needs a number or a text after {name}")
-    return Comparison(key, name, (wanted,))
+def _check_operand(how: str, operand: Any) -> str | None:
+    """Return why an operator cannot take an operand, or None if it can."""
+    if how not in OPERATORS:
+        return f"cannot be compared by {how}; there are {', '.join(OPERATORS)}"
+    several = how in {"$in", "$nin"}
+    if several and not (_is_list(operand) and len(operand) <= MOST_VALUES):
+        return f"needs a list of at most {MOST_VALUES} values after {how}"
+    if not all(map(_is_value, operand if several else [operand])):
+        return f"needs a text of at most {LONGEST} characters, a number, true, false or null; for several, $in"
+    if how in _ORDERS and not (_is_number(operand) or isinstance(operand, str)):
+        return f"needs a number or a text after {how}"
+    if how in _SUBSTRINGS and not isinstance(operand, str):
+        return f"needs a text after {how}"
+    return None
 
 
-def _value(key: str, value: Any) -> Value:
-    plain = value is None or isinstance(value, bool | int) or (isinstance(value, float) and math.isfinite(value))
-    if not plain and not (isinstance(value, str) and len(value) <= LONGEST):
-        message = f"needs a text of at most {LONGEST} characters, a number, true, false or null; for several, $in"
-        _refuse(key, message)
-    return cast("Value", value)
+def _is_list(value: object) -> bool:
+    return isinstance(value, Sequence) and not isinstance(value, str | bytes)
+
+
+def _is_value(value: object) -> bool:
+    if isinstance(value, str):
+        return len(value) <= LONGEST
+    return value is None or isinstance(value, int) or (isinstance(value, float) and math.isfinite(value))
 
 
 def _refuse(key: str, why: str) -> NoReturn:
-    message = f"`where`: {key!r} {why}" if key else f"`where` {why}"
+    message = f"`where`: {key[:200]!r} {why}" if key else f"`where` {why}"
     raise ValueError(message)
 
 

@@ -7,7 +7,10 @@ from typing import Any
 
 import pytest
 
+from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.conditions import parse
+from mnemolog.projections.stores.matching import fits, meeting
+from mnemolog.projections.words.metadata import Metadata
 
 pytestmark = pytest.mark.unit
 
@@ -20,7 +23,16 @@ SAID = {
     "tags": ["red", "blue", 7],
     "source": {"app": "mail", "thread": {"id": 12}},
     "a.b": "dotted",
+    "due": "2026-03-01T00:30:00+02:00",
+    "range": {"gte": 5},
 }
+
+
+def evaluate_everywhere(where):
+    """Return the verdicts of the condition itself, of lists, and of searches."""
+    condition, stored = parse(where), canonical_json.text(SAID)
+    listed = fits({"metadata": stored}, meeting(condition))
+    return {condition.holds(SAID), listed, bool(Metadata([stored]).meeting(condition)[0])}
 
 
 @pytest.mark.parametrize(
@@ -46,12 +58,19 @@ SAID = {
         {"source.thread": {"id": 12}},
         {"a.b": "dotted"},
         {"seen": True},
+        {"$or": [{"topic": "ux"}, {"$and": [{"score": {"$eq": 3}}, {"seen": True}]}]},
+        {"AND": [{"score": {"gte": 3}}, {"topic": {"in": ["ui"]}}, {"score": {"<": 4}}]},
+        {"topic": {"$nin": ["ux"]}, "missing": {"$nin": [1]}},
+        {"source.app": {"icontains": "AI"}},
+        {"range": {"gte": 5}},
+        {"due": "2026-02-28T22:30:00Z"},
+        {"due": {"$lt": "2026-03-01", "$gte": "2026-02-28 22:30"}},
     ],
     ids=str,
 )
 def test_what_is_said_is_found(where: dict[str, Any]) -> None:
     """Equality, order, choice and absence, at every depth; one item of a list is enough."""
-    assert parse(where).holds(SAID)
+    assert evaluate_everywhere(where) == {True}
 
 
 @pytest.mark.parametrize(
@@ -70,6 +89,13 @@ def test_what_is_said_is_found(where: dict[str, Any]) -> None:
         {"tags": {"$ne": "red"}},
         {"tags": "green"},
         {"seen": 1},
+        {"$or": [{"topic": "ux"}, {"score": 4}]},
+        {"$or": [{"topic": "ui"}], "score": 4},
+        {"tags": {"$nin": ["green", 7]}},
+        {"score": {"gt": 3}},
+        {"source.app": {"$contains": "AI"}},
+        {"range": {"gte": 4}},
+        {"due": {"$gt": "2026-02-28T23:00:00Z"}},
         {"seen": {"$gte": 1}},
         {"score": True},
         {"source.app.name": "mail"},
@@ -79,7 +105,7 @@ def test_what_is_said_is_found(where: dict[str, Any]) -> None:
 )
 def test_what_is_not_said_is_not_found(where: dict[str, Any]) -> None:
     """Kinds are never mixed, and what is missing equals nothing but null."""
-    assert not parse(where).holds(SAID)
+    assert evaluate_everywhere(where) == {False}
 
 
 def test_no_metadata_is_like_an_empty_one() -> None:
@@ -99,7 +125,10 @@ def _nested(levels: int) -> Any:
     ("where", "named"),
     [
         (["topic"], "object"),
-        ({"$or": [{"topic": "ui"}]}, r"\$or"),
+        ({"$or": []}, r"list.*\$or"),
+        ({"$and": [{}]}, "empty"),
+        ({"$not": {"a": 1}}, r"\$not"),
+        ({"$or": [{"k": n} for n in range(51)] + ["never read"]}, "51 conditions"),
         ({"topic": {"$regex": "u"}}, r"'topic'.*\$regex.*\$gte"),
         ({"topic": {"a": {"$like": "u"}}}, r"'topic\.a'"),
         ({"topic": ["ui", "ux"]}, r"'topic'.*\$in"),
