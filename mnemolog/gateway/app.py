@@ -24,29 +24,12 @@ from starlette.responses import HTMLResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from mnemolog.domain.ports.audit import Audits
-from mnemolog.domain.ports.changes import Changes
-from mnemolog.domain.ports.oversight import Oversight
-from mnemolog.domain.ports.people import People
-from mnemolog.domain.ports.queries import Commands, Queries
-from mnemolog.domain.ports.search import Search
 from mnemolog.domain.values.errors import Edited, Unavailable
 from mnemolog.gateway import health, openapi
 from mnemolog.gateway.auth.authentication import AuthScheme, authenticate
-from mnemolog.gateway.auth.identity import Principal, check
-from mnemolog.gateway.auth.oidc import Issuer
-from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.gateway.call import (
     Call,
-    Face,
-    FaceSettings,
-    Figures,
-    Granting,
-    IntegrityAsked,
-    Once,
-    Ready,
-    UsageAsked,
-    WholeAsked,
+    Gateway,
 )
 from mnemolog.gateway.console import files
 from mnemolog.gateway.console.door import API, ConsoleAuth
@@ -64,10 +47,11 @@ from mnemolog.gateway.native.signing_keys import GRANTING
 from mnemolog.gateway.operations import Handler, Operation
 from mnemolog.gateway.oversight.changes import CHANGES
 from mnemolog.gateway.oversight.overview import OVERVIEW
-from mnemolog.gateway.read_counter import Recorder
-from mnemolog.gateway.responses import HttpReason, Problem, answer, rendered, shaped
+from mnemolog.gateway.responses import Problem, answer, error_response, render_error
 from mnemolog.gateway.sap.routes import SAP
-from mnemolog.gateway.writes import COMMAND, honour_positions
+from mnemolog.gateway.writes import COMMAND, IDEMPOTENCY, honour_positions, write_headers
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.errors import Failure, ServiceError
 
 logger = logging.getLogger("mnemolog.gateway")
 _NAMED = re.compile("{(name|user)}")
@@ -88,7 +72,7 @@ class _Name(Convertor[str]):
 
 
 register_url_convertor("name", _Name())
-Enters = Callable[[Face, Request, AuthScheme], Awaitable[Principal]]
+Enters = Callable[[Gateway, Request, AuthScheme], Awaitable[Principal]]
 """Returns who sends a request. Raises Problem if the credentials are missing or invalid."""
 _AWAY = "what answers this is away, being rebuilt or behind; try again shortly"
 _EDITED = "a part of this was edited in the database, past the server, and is not shown; /health/ready says what to do"
@@ -99,34 +83,10 @@ _ANSWERED = "mnemolog.answered"
 _BROKEN = "something went wrong on the server; its log names the place"
 
 
-def create_app(  # noqa: PLR0913 -- every port and setting of the face, once
-    commands: Commands,
-    queries: Queries,
-    search: Search,
-    settings: FaceSettings,
-    clock: Callable[[], int],
-    entropy: Callable[[int], bytes],
-    ready: Ready,
-    *,
-    audits: Audits | None = None,
-    recorder: Recorder | None = None,
-    usage: UsageAsked | None = None,
-    figures: Figures | None = None,
-    issuer: Issuer | None = None,
-    whole: WholeAsked | None = None,
-    grants: Granting | None = None,
-    people: People | None = None,
-    once: Once | None = None,
-    changes: Changes | None = None,
-    oversight: Oversight | None = None,
-    integrity: IntegrityAsked | None = None,
-) -> Starlette:
+def create_app(gateway: Gateway) -> Starlette:
     """Return the ASGI app with all routes, and with the console if the settings enable it."""
-    limits = Limits(settings.tenant_rate, settings.tenant_burst)
-    more = (audits, recorder, usage, figures, issuer, limits, whole, grants, people, once, changes, oversight)
-    face = Face(commands, queries, search, settings, clock, entropy, ready, *more, integrity=integrity)
     app = _App(
-        routes=Branch.of([*(_console(face) if settings.console else []), *_routes(face, operations())]),
+        routes=Branch.of([*(_console(gateway) if gateway.settings.console else []), *_routes(gateway, operations())]),
         middleware=[Middleware(NormalizePath)],
     )
     app.router.redirect_slashes = False
@@ -151,7 +111,7 @@ class _App(Starlette):
                 if scope["type"] != "http" or _ANSWERED in scope:  # too late for another response: end the connection
                     raise
                 _log(scope["method"], error)
-                await shaped(500, _BROKEN, scope["path"])(scope, receive, send)
+                await error_response(500, _BROKEN, scope["path"])(scope, receive, send)
 
         return handled
 
@@ -212,17 +172,17 @@ def operations() -> tuple[Operation, ...]:
     return table
 
 
-def _console(face: Face) -> list[Route]:
+def _console(gateway: Gateway) -> list[Route]:
     """Return the console's files and the API routes that it calls, which have the same handlers and rights."""
-    door = ConsoleAuth(face)
+    door = ConsoleAuth(gateway)
     asked = (*MEMORIES, *CONVERSATIONS, *SAP, *AUDIT, *CHANGES, *OVERVIEW, *FORGETTING, *PEOPLE)
     mounted = [replace(one, path=API + one.path) for one in asked if one.entrance != "open"]
     headers = {**files.HEADERS, "cache-control": "no-store"}
-    return [*files.routes(), *_routes(face, [*door.operations(), *mounted], door.enters, headers)]
+    return [*files.routes(), *_routes(gateway, [*door.operations(), *mounted], door.enters, headers)]
 
 
 def _routes(
-    face: Face, table: Sequence[Operation], enters: Enters = authenticate, always: Mapping[str, str] | None = None
+    gateway: Gateway, table: Sequence[Operation], enters: Enters = authenticate, always: Mapping[str, str] | None = None
 ) -> list[Route]:
     """Return one route for each path, so that a 405 lists all methods of the path.
 
@@ -233,7 +193,7 @@ def _routes(
         by_path.setdefault(operation.path, {})[operation.method] = operation
     longest_first = sorted(by_path.items(), key=lambda item: -item[0].count("/"))
     return [
-        Route(_NAMED.sub(r"{\1:name}", path), _Endpoint(face, methods, enters, always or {}), methods=list(methods))
+        Route(_NAMED.sub(r"{\1:name}", path), _Endpoint(gateway, methods, enters, always or {}), methods=list(methods))
         for path, methods in longest_first
     ]
 
@@ -241,8 +201,10 @@ def _routes(
 class _Endpoint:
     """The operations of a path, as an ASGI app: Starlette wraps functions, which takes time for each request."""
 
-    def __init__(self, face: Face, methods: Mapping[str, Operation], enters: Enters, always: Mapping[str, str]) -> None:
-        self._face = face
+    def __init__(
+        self, gateway: Gateway, methods: Mapping[str, Operation], enters: Enters, always: Mapping[str, str]
+    ) -> None:
+        self._gateway = gateway
         self._methods = methods
         self._enters = enters
         self._always = always
@@ -253,47 +215,51 @@ class _Endpoint:
         await response(scope, receive, send)
 
     async def _serve(self, request: Request) -> Response:
-        operation, face = self._methods["GET" if request.method == "HEAD" else request.method], self._face
+        operation, gateway = self._methods["GET" if request.method == "HEAD" else request.method], self._gateway
         path: str = request.scope["path"]
         request.scope[ROUTE] = operation.path
         headers = dict(self._always)
         try:
-            asker = await self._enters(face, request, operation.entrance)
+            principal = await self._enters(gateway, request, operation.entrance)
             if operation.entrance != "open":
-                if face.recorder is not None and asker.actor.startswith(_CREDENTIALS):
-                    face.recorder.came(asker.tenant, asker.actor)
-                face.limits.count(asker.tenant, face.clock())
-                check(asker, *operation.rights)
-            call = Call(face, request, asker, headers)
+                if gateway.ports.recorder is not None and principal.actor.startswith(_CREDENTIALS):
+                    gateway.ports.recorder.came(principal.tenant, principal.actor)
+                gateway.limits.count(principal.tenant, gateway.ports.clock())
+                principal.require_right(*operation.rights)
+            context = Context(principal, request.headers.get(IDEMPOTENCY), request.headers.get("traceparent", ""), 0)
+            call = Call(gateway, request, context, headers)
             if operation.effect == "read":
                 await honour_positions(call)
-            response = await operation.handle(call)
-        except Problem as problem:
-            return rendered(problem, path, headers)
+            try:
+                response = await operation.handle(call)
+            finally:
+                headers.update(write_headers(context))
+        except ServiceError as problem:
+            return render_error(problem, path, headers)
         except Unavailable as error:
             logger.warning("%s %s cannot be answered now: %s", request.method, operation.path, error)
-            return rendered(_away(headers, _EDITED if isinstance(error, Edited) else _AWAY), path, headers)
+            return render_error(_away(headers, _EDITED if isinstance(error, Edited) else _AWAY), path, headers)
         except Exception as error:  # noqa: BLE001 - the last resort, so that an SDK gets JSON
             _log(request.method, error)
-            return rendered(Problem(HttpReason.BROKEN, _BROKEN), path, headers)
+            return render_error(Problem(Failure.BROKEN, _BROKEN), path, headers)
         response.headers.update(headers)
         return response
 
 
-def _away(headers: Mapping[str, str], why: str) -> Problem:
+def _away(headers: Mapping[str, str], why: str) -> ServiceError:
     """Return the problem for reads that are unavailable, or, after a write, for a write that cannot be shown yet."""
     if COMMAND not in headers:
-        return Problem(HttpReason.AWAY, why)
+        return Problem(Failure.AWAY, why)
     detail = (
         f"command {headers[COMMAND]} was accepted, but reads cannot show it now; do not repeat it, read again shortly"
     )
-    return Problem(HttpReason.LATE, detail)
+    return Problem(Failure.LATE, detail)
 
 
 def _by_framework(path: str, error: HTTPException) -> Response:
     said = {404: "there is nothing at this path; mind its end: /api/v2 paths have a slash there, /v1 paths none"}
     said[405] = "this path does not take this method"
-    return shaped(
+    return error_response(
         error.status_code, said.get(error.status_code, "the request cannot be served"), path, headers=error.headers
     )
 

@@ -1,38 +1,39 @@
 """`Call`, which every handler receives: the request, who sends it, and the ports to answer it with.
 
-The runtime provides ports and settings (`Face`); the gateway reads no configuration.
+The runtime provides ports and settings (`Gateway`); the gateway reads no configuration.
 
 1. A handler returns a response or raises `Problem`. It never builds the body of an error.
-2. `Call.headers` are sent with every response, so a refused write also names its command.
+2. `Call.headers` are sent with every response, also with a refusal.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 
 from starlette.requests import Request
 
-from mnemolog.domain.ports.audit import Audits, Integrity
+from mnemolog.domain.ports.audit import Integrity
 from mnemolog.domain.ports.changes import Changes
 from mnemolog.domain.ports.oversight import Oversight
-from mnemolog.domain.ports.people import People
-from mnemolog.domain.ports.queries import Commands, Queries, ThingKind, WholeErased
-from mnemolog.domain.ports.search import Search
-from mnemolog.domain.ports.usage import Action, UsageRecord, UsageScope, UsageWanted
+from mnemolog.domain.ports.queries import Commands, ThingKind
+from mnemolog.domain.ports.usage import Action, UsageRecord, UsageWanted
+from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.rules import COMMAND_LIMIT
-from mnemolog.gateway.auth.identity import Principal, check
+from mnemolog.domain.values.schema import Command
 from mnemolog.gateway.auth.oidc import Issuer
 from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.gateway.auth.refusals import Refusals
-from mnemolog.gateway.read_counter import Recorder
-from mnemolog.gateway.responses import missing
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.errors import missing
+from mnemolog.service.ports import Ports
+from mnemolog.service.services import Services
 
 _KEY_BYTES = 32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FaceSettings:
+class GatewaySettings:
     """Settings of the HTTP interface. Waits are in seconds, `max_body` in bytes.
 
     `token_key` signs the tokens of `/oauth/token`. With `no_auth`, every caller is `no_auth_user` of `no_auth_tenant`
@@ -61,80 +62,80 @@ class FaceSettings:
             raise ValueError(message)
 
 
-Ready = Callable[[], Mapping[str, str] | Awaitable[Mapping[str, str]]]
-"""Returns why the server is not ready: a reason for each thing that does not work yet. Empty if it is ready."""
-UsageAsked = Callable[[UsageWanted, int], Awaitable[tuple[int, Sequence[UsageRecord]]]]
+ReadUsage = Callable[[UsageWanted, int], Awaitable[tuple[int, Sequence[UsageRecord]]]]
 """Returns the number of matching usage records, and the newest of them. Raises Unavailable."""
-WholeAsked = Callable[[str, str], Awaitable[WholeErased]]
-"""Erases all data of a tenant for an actor, as far as possible within a request. Raises Unavailable."""
-Granting = Callable[[str, str, str, str], tuple[str, str]]
+GrantKey = Callable[[str, str, str, str], tuple[str, str]]
 """(tenant, actor, key id, public key): returns the next grant of a key, and the time of its end as text."""
-Once = Callable[[str], str | None]
+RedeemLink = Callable[[str], str | None]
 """Returns the tenant of a one-time link's code, or None if the code is invalid, used or expired."""
-Figures = Callable[[], Awaitable[bytes]]
+RenderMetrics = Callable[[], Awaitable[bytes]]
 """Returns the metrics of the process in Prometheus' text format."""
 
 
-IntegrityAsked = Callable[[], Awaitable[Integrity | None]]
+ReadIntegrity = Callable[[], Awaitable[Integrity | None]]
 """Returns the result of the last comparison of log and views, or None if they are not compared."""
 
 
-@dataclass(frozen=True, slots=True)
-class Face:
-    """What handlers work with. `clock` returns µs since 1970, `entropy` the given number of random bytes."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Gateway:
+    """What handlers work with: the use cases, and what only a server has."""
 
+    services: Services
+    settings: GatewaySettings
     commands: Commands
-    queries: Queries
-    search: Search
-    settings: FaceSettings
-    clock: Callable[[], int]
-    entropy: Callable[[int], bytes]
-    ready: Ready
-    audits: Audits | None = None
-    recorder: Recorder | None = None
-    usage: UsageAsked | None = None
-    figures: Figures | None = None
+    limits: Limits
+    usage: ReadUsage | None = None
+    metrics: RenderMetrics | None = None
     issuer: Issuer | None = None
-    limits: Limits = field(default_factory=lambda: Limits(0))
-    whole: WholeAsked | None = None
-    grants: Granting | None = None
-    people: People | None = None
-    once: Once | None = None
+    grants: GrantKey | None = None
+    redeem_link: RedeemLink | None = None
     changes: Changes | None = None
     oversight: Oversight | None = None
     refusals: Refusals = field(default_factory=Refusals)
-    integrity: IntegrityAsked | None = None
+    integrity: ReadIntegrity | None = None
+
+    @property
+    def ports(self) -> Ports:
+        """The ports of the use cases."""
+        return self.services.ports
 
 
 @dataclass(slots=True)
 class Call:
-    """One request. `received` is the size of its body in bytes, once it has been read."""
+    """One request."""
 
-    face: Face
+    gateway: Gateway
     request: Request
-    asker: Principal
+    context: Context
     headers: dict[str, str] = field(default_factory=dict)
-    received: int = 0
+
+    @property
+    def principal(self) -> Principal:
+        """Who sends the request."""
+        return self.context.principal
+
+    @property
+    def services(self) -> Services:
+        """The use cases."""
+        return self.gateway.services
+
+    @property
+    def ports(self) -> Ports:
+        """The ports of the use cases."""
+        return self.gateway.services.ports
+
+    async def send(self, command: Command, noun: str, part: int = 0) -> Accepted:
+        """Send a command for the caller; see `CommandBus.send`."""
+        return await self.ports.bus.send(self.context, command, noun, part=part)
 
     async def check_change(self, kind: ThingKind, identifier: str) -> None:
         """Raise Problem if the caller may not see what it wants to change. Programs see everything."""
-        if self.asker.user is not None:
-            user = await self.face.queries.user_of(self.asker.tenant, kind, identifier)
+        if self.principal.user is not None:
+            user = await self.ports.queries.user_of(self.principal.tenant, kind, identifier)
             if user is None:
                 raise missing(kind)
-            check(self.asker, user=user, noun=kind)
+            self.principal.require_access(user, kind)
 
-    def used(
-        self,
-        action: Action,
-        found: int,
-        *,
-        agent: str | None = None,
-        invoker: str | None = None,
-        stream: str | None = None,
-        query: str | None = None,
-    ) -> None:
-        """Add this call to the usage log, if there is one: what was read, and how many results it had."""
-        if self.face.recorder is not None:
-            scope = UsageScope(agent, invoker, stream)
-            self.face.recorder.used(self.asker.tenant, self.asker.actor, action, scope, found, query)
+    def record_usage(self, action: Action, found: int, **scope: str | None) -> None:
+        """Add this call to the usage log; see `Ports.record_usage`."""
+        self.ports.record_usage(self.context, action, found, **scope)

@@ -7,7 +7,6 @@ The metrics are totals of all tenants, so tenants' credentials are not accepted:
 from __future__ import annotations
 
 import hmac
-import inspect
 from collections.abc import Mapping
 from html import escape
 
@@ -15,9 +14,10 @@ from starlette.responses import HTMLResponse, Response
 
 from mnemolog.domain.values.times import to_text
 from mnemolog.gateway.auth.authentication import refuse_foreign
-from mnemolog.gateway.call import Call, Ready
+from mnemolog.gateway.call import Call
 from mnemolog.gateway.console import files
-from mnemolog.gateway.responses import HttpReason, Problem, answer
+from mnemolog.gateway.responses import Problem, answer
+from mnemolog.service.errors import Failure
 
 _TEXT = "text/plain; version=0.0.4; charset=utf-8"
 CLOSED = {
@@ -55,17 +55,11 @@ async def live(call: Call) -> Response:
     return answer({"status": "live"})
 
 
-async def current(ready: Ready) -> Mapping[str, str]:
-    """Return why the server is not ready: a reason for each thing that does not work yet."""
-    found = ready()
-    return await found if inspect.isawaitable(found) else found
-
-
 async def home(call: Call) -> Response:
     """Show the console, or, if it is disabled, a page with the server's state and links."""
-    if call.face.settings.console:
+    if call.gateway.settings.console:
         return files.file(call.request, files.PAGE)
-    reasons = await current(call.face.ready)
+    reasons = await call.ports.ready()
     waits = "".join(f"<li>{escape(what)}: {escape(why)}</li>" for what, why in reasons.items())
     said = f"<p>It runs, and is not ready yet:</p><ul>{waits}</ul>" if reasons else "<p>It runs, and it is ready.</p>"
     again = '<meta http-equiv="refresh" content="2">' if reasons else ""
@@ -77,10 +71,10 @@ async def ready(call: Call) -> Response:
 
     A ready server also reports how far search is behind, and the last comparison of log and views.
     """
-    reasons = await current(call.face.ready)
+    reasons = await call.ports.ready()
     if reasons:
         return answer({"status": "not ready", "reasons": dict(reasons)}, 503)
-    behind = call.face.search.behind()
+    behind = call.ports.search.behind()
     said = await integrity(call)
     return answer(
         {"status": "ready"} | ({"behind": {"search": behind}} if behind else {}) | ({"integrity": said} if said else {})
@@ -92,7 +86,7 @@ async def integrity(call: Call) -> Mapping[str, object]:
 
     This route needs no credential, so the answer contains numbers and no names.
     """
-    known = None if call.face.integrity is None else await call.face.integrity()
+    known = None if call.gateway.integrity is None else await call.gateway.integrity()
     if known is None:
         return {}
     said: dict[str, object] = {"whole": None if known.whole is None else to_text(known.whole)}
@@ -107,17 +101,17 @@ async def integrity(call: Call) -> Mapping[str, object]:
 
 async def metrics(call: Call) -> Response:
     """Return the metrics, if the request has the token for them. Raises Problem otherwise."""
-    settings = call.face.settings
+    settings = call.gateway.settings
     if settings.no_auth:
         refuse_foreign(call.request, any_host=settings.no_auth_anywhere)
     elif not opens(settings.metrics_token, call.request.headers.get("authorization", "")):
         detail = "send 'Authorization: Bearer …' with the token that MNEMOLOG_METRICS_TOKEN names"
         if not settings.metrics_token:
             detail = "the figures are of all tenants, and closed until MNEMOLOG_METRICS_TOKEN names a token for them"
-        raise Problem(HttpReason.UNAUTHENTICATED, detail, headers={"www-authenticate": "Bearer"})
-    if call.face.figures is None:
-        raise Problem(HttpReason.AWAY, "this server keeps no figures")
-    return Response(await call.face.figures(), media_type=_TEXT)
+        raise Problem(Failure.UNAUTHENTICATED, detail, headers={"www-authenticate": "Bearer"})
+    if call.gateway.metrics is None:
+        raise Problem(Failure.AWAY, "this server keeps no figures")
+    return Response(await call.gateway.metrics(), media_type=_TEXT)
 
 
 def opens(token: str, authorization: str) -> bool:

@@ -14,7 +14,8 @@ from typing import Protocol
 from starlette.routing import BaseRoute, Match, Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from mnemolog.gateway.responses import HttpReason, Problem, rendered
+from mnemolog.gateway.responses import Problem, render_error
+from mnemolog.service.errors import Failure
 
 ROUTE = "mnemolog.route"
 """The key in a request's scope under which the endpoint stores its route's template."""
@@ -160,5 +161,5 @@ class Gate:
         """Pass a request on, or refuse it in the form that its path's clients expect."""
         inside = self._app
         if scope["type"] == "http" and not scope["path"].startswith(_ALWAYS) and not self._opened():
-            inside = rendered(Problem(HttpReason.AWAY, _AWAY), scope["path"], {})
+            inside = render_error(Problem(Failure.AWAY, _AWAY), scope["path"], {})
         await inside(scope, receive, send)

@@ -56,7 +56,7 @@ class Operation:
     errors: tuple[int, ...] = ()
 
 
-def whole(least: int, most: int | None = None, default: int | None = None) -> dict[str, Any]:
+def int_schema(least: int, most: int | None = None, default: int | None = None) -> dict[str, Any]:
     """Return the schema of a whole number."""
     found: dict[str, Any] = {"type": "integer", "minimum": least}
     if most is not None:

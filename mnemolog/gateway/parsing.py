@@ -30,7 +30,8 @@ from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.ids import parse_id
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.responses import FieldError, HttpReason, Problem, invalid, missing, mistakes
+from mnemolog.gateway.responses import Problem
+from mnemolog.service.errors import Failure, FieldError, ServiceError, field_errors, invalid, missing
 
 # Well below the log's limit, because a command or fact puts a caller's JSON some levels deeper.
 MAX_DEPTH = canonical_json.NESTING_LIMIT // 2
@@ -57,7 +58,7 @@ def _unpacked(raw: bytes, packed: str, limit: int) -> bytes:
     """Return the unpacked body. Raises Problem."""
     if packed not in _PACKED:
         detail = f"Content-Encoding {packed[:_SHOWN]!r} is not taken here; send gzip, deflate or none"
-        raise Problem(HttpReason.MEDIA_TYPE, detail)
+        raise Problem(Failure.MEDIA_TYPE, detail)
     found = bytearray()
     try:
         while raw or not found:
@@ -86,7 +87,7 @@ def _in_utf_8(raw: bytes, content_type: str) -> bytes:
         return text_of(raw, "" if charset in _UTF_8 else charset).encode()
     except LookupError:
         detail = f"the encoding {charset[:_SHOWN]!r} is not known here; send UTF-8"
-        raise Problem(HttpReason.MEDIA_TYPE, detail) from None
+        raise Problem(Failure.MEDIA_TYPE, detail) from None
     except Malformed as error:
         message = f"the body is not valid JSON: {error}, or name its encoding: Content-Type: …; charset=…"
         raise invalid(message, "body", kind="json_invalid") from None
@@ -124,13 +125,13 @@ async def _received(request: Request, limit: int) -> bytes:
     raise Problem(Reason.TOO_LARGE, _too_long(limit))
 
 
-async def document(call: Call, limit: int | None = None) -> dict[str, Any]:
+async def parse_body(call: Call, limit: int | None = None) -> dict[str, Any]:
     """Return the JSON object in the body, `{}` if there is none.
 
     `limit` is in bytes, by default that of the settings.
     """
-    raw = await body(call.request, limit or call.face.settings.max_body)
-    call.received = len(raw)
+    raw = await body(call.request, limit or call.gateway.settings.max_body)
+    call.context.request_bytes = len(raw)
     if not raw.strip():
         return {}
     try:
@@ -166,7 +167,7 @@ def last(parameters: dict[str, list[str]], name: str) -> str | None:
     return parameters[name][-1] if name in parameters else None
 
 
-def whole(parameters: dict[str, list[str]], name: str, *, least: int, most: int | None = None) -> int | None:
+def parse_int(parameters: dict[str, list[str]], name: str, *, least: int, most: int | None = None) -> int | None:
     """Return a whole number from the query, or None if it is absent."""
     text = last(parameters, name)
     if text is None:
@@ -218,14 +219,14 @@ def tried(shape: Shape[Model], document: Any, *at: str | int) -> Model | list[Fi
     try:
         return shape.model.model_validate(shape.fields(document))
     except ValidationError as error:
-        return mistakes(error, at, {field: wire for wire, field in shape.names.items()})
+        return field_errors(error, at, {field: wire for wire, field in shape.names.items()})
 
 
 def take(shape: Shape[Model], document: Any, *at: str | int) -> Model:
     """Return the model in a document. Raises Problem with all mistakes."""
     found = tried(shape, document, *(at or ("body",)))
     if isinstance(found, list):
-        raise Problem(Reason.INVALID, entries=found)
+        raise ServiceError(Reason.INVALID, fields=found)
     return found
 
 
@@ -235,7 +236,7 @@ def take_both(first: Shape[Model], second: Shape[Other], document: Any, *at: str
     one, two = tried(first, document, *at), tried(second, document, *at)
     if isinstance(one, list) or isinstance(two, list):
         entries = [*(one if isinstance(one, list) else []), *(two if isinstance(two, list) else [])]
-        raise Problem(Reason.INVALID, entries=entries)
+        raise ServiceError(Reason.INVALID, fields=entries)
     return one, two
 
 
@@ -249,7 +250,7 @@ def take_each(shape: Shape[Model], items: Sequence[Any], *at: str | int) -> tupl
         else:
             taken.append(found)
     if entries:
-        raise Problem(Reason.INVALID, entries=entries)
+        raise ServiceError(Reason.INVALID, fields=entries)
     return tuple(taken)
 
 

@@ -11,15 +11,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from enum import StrEnum
 from http import HTTPStatus
-from typing import Any, TypedDict
+from typing import Any
 
-from pydantic import ValidationError
 from starlette.responses import Response
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.service.errors import Failure, FieldError, ServiceError
 
 JSON = "application/json"
 
@@ -34,27 +33,13 @@ def nothing() -> Response:
     return Response(status_code=204)
 
 
-_MAX_ENTRIES = 20
-_MAX_STEP = 100
 _API = "/api/v2"
 _NATIVE = frozenset({"memories", "conversations", "people", "mcp"})
 """The first parts of the native paths, and of the MCP route."""
 PROBLEM = "application/problem+json"
 
 
-class HttpReason(StrEnum):
-    """Reasons for refusals by the HTTP interface itself; the others are in the domain's `Reason`."""
-
-    UNAUTHENTICATED = "unauthenticated"
-    FORBIDDEN = "forbidden"
-    LATE = "late"
-    AWAY = "away"
-    BROKEN = "broken"
-    MEDIA_TYPE = "media-type"
-    TOO_MANY = "too-many"
-
-
-STATUS: Mapping[Reason | HttpReason, tuple[int, int]] = {
+STATUS: Mapping[Reason | Failure, tuple[int, int]] = {
     Reason.NOT_FOUND: (404, 404),
     Reason.KEY_TAKEN: (409, 409),
     Reason.VERSION_MISMATCH: (409, 409),
@@ -70,77 +55,36 @@ STATUS: Mapping[Reason | HttpReason, tuple[int, int]] = {
     Reason.MISROUTED: (500, 500),
     Reason.MALFORMED: (400, 422),
     Reason.UNSIGNED: (500, 500),
-    HttpReason.UNAUTHENTICATED: (401, 401),
-    HttpReason.FORBIDDEN: (403, 403),
-    HttpReason.LATE: (504, 500),
-    HttpReason.AWAY: (503, 500),
-    HttpReason.BROKEN: (500, 500),
-    HttpReason.MEDIA_TYPE: (415, 415),
-    HttpReason.TOO_MANY: (429, 429),
+    Failure.UNAUTHENTICATED: (401, 401),
+    Failure.FORBIDDEN: (403, 403),
+    Failure.LATE: (504, 500),
+    Failure.AWAY: (503, 500),
+    Failure.BROKEN: (500, 500),
+    Failure.MEDIA_TYPE: (415, 415),
+    Failure.TOO_MANY: (429, 429),
 }
 """Status for each reason: on `/v1`, and on `/api/v2`."""
 
 
-class FieldError(TypedDict):
-    """One mistake in a request. `loc` is its place, with field names as in JSON."""
-
-    type: str
-    loc: list[str | int]
-    msg: str
-
-
-class Problem(Exception):
-    """Why a request is refused. It becomes a response in the form that the path's clients expect."""
+class Problem(ServiceError):
+    """A refusal by the gateway, which may add `headers` to the response and `extra` fields to its body."""
 
     def __init__(
         self,
-        kind: Reason | HttpReason,
-        detail: str = "",
+        reason: Reason | Failure,
+        detail: str,
         *,
-        entries: Sequence[FieldError] = (),
         extra: Mapping[str, Any] | None = None,
         headers: Mapping[str, str] | None = None,
-        existing: str | None = None,
     ) -> None:
-        """Give either `detail` or `entries`, from which it is made. `existing` is the id of what has a taken key."""
-        super().__init__(kind)
-        self.kind = kind
-        self.entries = tuple(entries[:_MAX_ENTRIES])
-        self.detail = detail or _sentence(self.entries)
+        super().__init__(reason, detail)
         self.extra = dict(extra or {})
         self.headers = dict(headers or {})
-        self.existing = existing
 
 
-def invalid(detail: str, *loc: str | int, kind: str = "value_error") -> Problem:
-    """Return a Problem with one mistake."""
-    return Problem(Reason.INVALID, entries=[FieldError(type=kind, loc=_steps(loc), msg=detail)])
-
-
-def missing(noun: str) -> Problem:
-    """Return the Problem for an id that does not exist, or that the caller may not see."""
-    return Problem(Reason.NOT_FOUND, f"there is no {noun} with this id")
-
-
-def refused(rejected: Rejected) -> Problem:
-    """Return the Problem for a refused command."""
-    return Problem(rejected.reason, rejected.detail, existing=rejected.existing)
-
-
-def mistakes(error: ValidationError, at: Sequence[str | int], names: Mapping[str, str]) -> list[FieldError]:
-    """Return the mistakes that pydantic found, without the caller's input. `names` gives the fields' names in JSON."""
-    found = error.errors(include_url=False, include_input=False, include_context=False)
-    entries = []
-    for one in found[:_MAX_ENTRIES]:
-        first, *rest = one["loc"] or ("",)
-        where = [*at, *([names.get(str(first), first)] if first != "" else []), *rest]
-        entries.append(FieldError(type=one["type"], loc=_steps(where), msg=one["msg"].removeprefix("Value error, ")))
-    return entries
-
-
-def status_of(problem: Problem, path: str) -> int:
+def status_of(problem: ServiceError, path: str) -> int:
     """Return the HTTP status of a problem on this path."""
-    return STATUS[problem.kind][speaks_datarobot(path)]
+    return STATUS[problem.reason][speaks_datarobot(path)]
 
 
 def speaks_datarobot(path: str) -> bool:
@@ -153,33 +97,33 @@ def speaks_native(path: str) -> bool:
     return path.lstrip("/").partition("/")[0] in _NATIVE
 
 
-def rendered(problem: Problem, path: str, headers: Mapping[str, str]) -> Response:
+def render_error(problem: ServiceError, path: str, headers: Mapping[str, str]) -> Response:
     """Return a problem as a response in the form that the path's clients expect."""
-    return shaped(
-        status_of(problem, path),
-        problem.detail,
-        path,
-        headers={**headers, **problem.headers},
-        entries=problem.entries,
-        extra={**problem.extra, **(_native(problem) if speaks_native(path) else {})},
+    extra = _native(problem) if speaks_native(path) else {}
+    if isinstance(problem, Problem):
+        headers, extra = {**headers, **problem.headers}, {**problem.extra, **extra}
+    if problem.retry_after is not None:
+        headers = {**headers, "retry-after": str(problem.retry_after)}
+    return error_response(
+        status_of(problem, path), problem.detail, path, headers=headers, entries=problem.fields, extra=extra
     )
 
 
-def _native(problem: Problem) -> dict[str, Any]:
+def _native(problem: ServiceError) -> dict[str, Any]:
     """Return extra fields for programs: the reason, and the id of the thing that causes a conflict."""
-    return {"reason": problem.kind, **({"existing": problem.existing} if problem.existing else {})}
+    return {"reason": problem.reason, **({"existing": problem.existing} if problem.existing else {})}
 
 
-def described(problem: Problem, path: str) -> dict[str, Any]:
+def described(problem: ServiceError, path: str) -> dict[str, Any]:
     """Return a problem as JSON (RFC 9457), for a response about several things."""
-    return {**_problem(status_of(problem, path), problem.detail), **problem.extra, **_native(problem)}
+    return {**_problem(status_of(problem, path), problem.detail), **_native(problem)}
 
 
 def _problem(status: int, detail: str) -> dict[str, Any]:
     return {"type": "about:blank", "title": HTTPStatus(status).phrase, "status": status, "detail": detail}
 
 
-def shaped(
+def error_response(
     status: int,
     detail: str,
     path: str,
@@ -190,20 +134,8 @@ def shaped(
 ) -> Response:
     """Return an error response in the form that the path's clients expect."""
     if speaks_native(path):
-        told = {**_problem(status, detail), **(extra or {})}
-        return Response(canonical_json.dumps(told), status, headers, media_type=PROBLEM)
+        body = {**_problem(status, detail), **(extra or {})}
+        return Response(canonical_json.dumps(body), status, headers, media_type=PROBLEM)
     if speaks_datarobot(path):
         return answer({"detail": list(entries) or detail, **(extra or {})}, status, headers)
     return answer({"error": {"code": str(status), "message": detail, **(extra or {})}}, status, headers)
-
-
-def _steps(loc: Sequence[str | int]) -> list[str | int]:
-    return [step if isinstance(step, int) else step[:_MAX_STEP] for step in loc]
-
-
-def _sentence(entries: Sequence[FieldError]) -> str:
-    said = []
-    for entry in entries:
-        where = ".".join(str(step) for step in entry["loc"][1:])
-        said.append(f"{where}: {entry['msg']}" if where else entry["msg"])
-    return "; ".join(said)

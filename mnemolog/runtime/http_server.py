@@ -32,7 +32,7 @@ from uvicorn.middleware.proxy_headers import ProxyHeadersMiddleware
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.gateway.call import FaceSettings
+from mnemolog.gateway.call import GatewaySettings
 from mnemolog.runtime.process.joined_writes import JoinedWrites
 from mnemolog.runtime.settings.checks import allowed_origins
 from mnemolog.runtime.settings.settings import Settings
@@ -223,9 +223,9 @@ def for_pages(app: ASGIApp, settings: Settings) -> ASGIApp:
     )
 
 
-def face_settings(settings: Settings, token_key: bytes) -> FaceSettings:
+def gateway_settings(settings: Settings, token_key: bytes) -> GatewaySettings:
     """Return the settings of the HTTP interface."""
-    return FaceSettings(
+    return GatewaySettings(
         token_key=token_key,
         token_seconds=settings.token_seconds,
         no_auth=settings.no_auth,

@@ -10,7 +10,9 @@ import uuid
 from collections.abc import Sequence
 from typing import Protocol
 
+from mnemolog.domain.aggregates.access import RIGHTS
 from mnemolog.domain.codec import Envelope
+from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import MnemologError
@@ -19,6 +21,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
+from mnemolog.service.context import Context, Principal
 
 ACTOR = "operator/cli"
 
@@ -29,6 +32,11 @@ class CommandRejected(MnemologError):
 
 class Operator(Protocol):
     """What operators' commands need from a deployment."""
+
+    @property
+    def store(self) -> Store:
+        """The store of the views."""
+        ...
 
     @property
     def queries(self) -> StoreQueries:
@@ -57,6 +65,11 @@ class Operator(Protocol):
     async def propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         """Send commands and return their outcomes in order, once reads show them. Raises Unavailable."""
         ...
+
+
+def operator_context(tenant: str) -> Context:
+    """Return the context for one call by an operator, who has all rights."""
+    return Context(Principal(tenant, ACTOR, rights=RIGHTS))
 
 
 def envelope_of(tenant: str, command: Command) -> Envelope:

@@ -21,11 +21,11 @@ from mnemolog.domain.integrity.signatures import read_grant
 from mnemolog.domain.text_files import json_of
 from mnemolog.domain.values import conditions
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.gateway.responses import Problem
 from mnemolog.gateway.sap.odata import parse_filter
 from mnemolog.producers import Invalid
 from mnemolog.producers.signing import KeyFile
 from mnemolog.producers.wishes import parsed
+from mnemolog.service.errors import ServiceError
 
 pytestmark = pytest.mark.unit
 FIELDS = {"agentID": "agent", "invokerID": "invoker", "content": "content", "metadata": "metadata"}
@@ -87,7 +87,7 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes, Path], object], tuple[type[Exce
     "a filter": (
         b"agentID eq 'a''b' and contains(content,'x') and invokerID eq 'i'",
         lambda raw, _: parse_filter(raw.decode("utf-8", "replace"), FIELDS),
-        (Problem,),
+        (ServiceError,),
     ),
     "a key file": (json.dumps(KEY).encode(), lambda raw, _: KeyFile(json_of(raw)), (Malformed, Invalid)),
     "a grant": (json.dumps({**KEY, "ends": "2026"}).encode(), lambda raw, _: read_grant(raw.decode("latin-1")), ()),

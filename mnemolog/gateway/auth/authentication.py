@@ -25,9 +25,11 @@ from mnemolog.domain.aggregates.access import RIGHTS, client_rights, token_right
 from mnemolog.domain.ports.queries import ClientRow, TokenRow
 from mnemolog.domain.values.times import SECOND
 from mnemolog.gateway.auth import oidc, resource
-from mnemolog.gateway.auth.identity import Principal, labels_of
-from mnemolog.gateway.call import Face
-from mnemolog.gateway.responses import HttpReason, Problem
+from mnemolog.gateway.auth.identity import labels_of
+from mnemolog.gateway.call import Gateway
+from mnemolog.gateway.responses import Problem
+from mnemolog.service.context import Principal
+from mnemolog.service.errors import Failure
 
 _UNREGISTERED = {"localhost", "local", "internal"}
 """Nobody can register a domain below these."""
@@ -42,11 +44,11 @@ def refuse_foreign(request: Request, *, any_host: bool) -> None:
             "without authentication this server is asked by an IP address, by a name without dots such as localhost,"
             " or by one that ends with .localhost, .local or .internal: any other might be a web page's"
         )
-        raise Problem(HttpReason.FORBIDDEN, detail)
+        raise Problem(Failure.FORBIDDEN, detail)
     origin = request.headers.get("origin")
     if origin is not None and origin.partition("://")[2].lower() != host.lower():
         detail = "without authentication this server takes no requests from the web pages of others"
-        raise Problem(HttpReason.FORBIDDEN, detail)
+        raise Problem(Failure.FORBIDDEN, detail)
 
 
 AuthScheme = Literal["open", "client", "token", "either"]
@@ -61,41 +63,41 @@ _DOTS = 2
 _WANT = "send 'Authorization: Bearer …' with a token from /oauth/token or an API token"
 
 
-async def authenticate(face: Face, request: Request, entrance: AuthScheme) -> Principal:
+async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme) -> Principal:
     """Return who sends a request. Raises Problem if the credential is missing or invalid, Unavailable if unknown."""
     if entrance == "open":
         return NOBODY
-    if face.settings.no_auth:
-        refuse_foreign(request, any_host=face.settings.no_auth_anywhere)
-        nobody = face.settings
+    if gateway.settings.no_auth:
+        refuse_foreign(request, any_host=gateway.settings.no_auth_anywhere)
+        nobody = gateway.settings
         return Principal(nobody.no_auth_tenant, "anonymous", rights=RIGHTS, opens_as=nobody.no_auth_user)
     scheme, _, credential = request.headers.get("authorization", "").strip().partition(" ")
     credential = credential.strip()
     found, why = None, ""
     if credential and len(credential) <= _LONGEST and scheme.lower() in {"token", "bearer"}:
         if scheme.lower() == "bearer" and credential.count(".") == _DOTS:
-            found = await _by_client(face, credential)
-            if found is None and face.issuer is not None:
-                match await oidc.principal(face.issuer, credential, face.clock()):
+            found = await _by_client(gateway, credential)
+            if found is None and gateway.issuer is not None:
+                match await oidc.principal(gateway.issuer, credential, gateway.ports.clock()):
                     case oidc.Invalid(why):
                         pass
                     case Principal() as found:
                         pass
         if found is None:
-            found = await _by_token(face, credential)
+            found = await _by_token(gateway, credential)
     if found is None:
         if credential:
-            face.refusals.refused(request, why)
+            gateway.refusals.refused(request, why)
         said = "the credential is not valid here" if credential else "a credential is needed"
-        headers = {"www-authenticate": "Token" if entrance == "token" else resource.challenge(face.issuer, request)}
-        raise Problem(HttpReason.UNAUTHENTICATED, f"{said}; {_WANT}", headers=headers)
+        headers = {"www-authenticate": "Token" if entrance == "token" else resource.challenge(gateway.issuer, request)}
+        raise Problem(Failure.UNAUTHENTICATED, f"{said}; {_WANT}", headers=headers)
     return found
 
 
-def issue(face: Face, client: ClientRow, tenant: str) -> dict[str, Any]:
+def issue(gateway: Gateway, client: ClientRow, tenant: str) -> dict[str, Any]:
     """Return the body of the answer to a token request."""
-    now = face.clock() // SECOND
-    made = str(uuid.UUID(bytes=face.entropy(16), version=4))
+    now = gateway.ports.clock() // SECOND
+    made = str(uuid.UUID(bytes=gateway.ports.entropy(16), version=4))
     claims = {
         "sub": client["id"],
         "tenant": tenant,
@@ -104,21 +106,21 @@ def issue(face: Face, client: ClientRow, tenant: str) -> dict[str, Any]:
         "admin": client["admin"],
         "roles": client["roles"],
         "iat": now,
-        "exp": now + face.settings.token_seconds,
+        "exp": now + gateway.settings.token_seconds,
         "jti": made,
     }
     return {
-        "access_token": jwt.encode(claims, face.settings.token_key, _ALGORITHM),
+        "access_token": jwt.encode(claims, gateway.settings.token_key, _ALGORITHM),
         "token_type": "bearer",
-        "expires_in": face.settings.token_seconds,
+        "expires_in": gateway.settings.token_seconds,
         "scope": " ".join(["memory", *(["memory.admin"] if client["admin"] else []), *client["roles"]]),
         "jti": made,
     }
 
 
-async def _by_token(face: Face, credential: str) -> Principal | None:
-    row = await face.queries.token(hashlib.sha256(credential.encode("latin-1")).hexdigest())
-    if row is None or ended(face, row):
+async def _by_token(gateway: Gateway, credential: str) -> Principal | None:
+    row = await gateway.ports.queries.token(hashlib.sha256(credential.encode("latin-1")).hexdigest())
+    if row is None or ended(gateway, row):
         return None
     user = row["user"]
     if row.get("user_sha256") is not None and (user := user_in(credential)) is None:
@@ -126,28 +128,28 @@ async def _by_token(face: Face, credential: str) -> Principal | None:
     return Principal(row["tenant"], f"token/{row['id']}", user, token_rights(user, row["roles"]))
 
 
-def ended(face: Face, row: ClientRow | TokenRow) -> bool:
+def ended(gateway: Gateway, row: ClientRow | TokenRow) -> bool:
     """Return whether a credential has expired."""
     ends = row.get("ends")
-    return ends is not None and face.clock() >= ends
+    return ends is not None and gateway.ports.clock() >= ends
 
 
-async def _by_client(face: Face, credential: str) -> Principal | None:
-    claims = _claims(face, credential)
+async def _by_client(gateway: Gateway, credential: str) -> Principal | None:
+    claims = _claims(gateway, credential)
     if claims is None:
         return None
-    for row in await face.queries.clients(claims["sub"]):
-        if row["tenant"] == claims["zone"] and row["created"] == claims["made"] and not ended(face, row):
+    for row in await gateway.ports.queries.clients(claims["sub"]):
+        if row["tenant"] == claims["zone"] and row["created"] == claims["made"] and not ended(gateway, row):
             rights = client_rights(row["roles"], admin=row["admin"])
             return Principal(claims["tenant"], f"client/{row['id']}", rights=rights)
     return None
 
 
-def _claims(face: Face, credential: str) -> dict[str, Any] | None:
+def _claims(gateway: Gateway, credential: str) -> dict[str, Any] | None:
     try:
-        claims = _verified(credential, face.settings.token_key)
+        claims = _verified(credential, gateway.settings.token_key)
         # Checked by our own clock, so that tests can set the time.
-        return claims if face.clock() < int(claims["exp"]) * SECOND else None
+        return claims if gateway.ports.clock() < int(claims["exp"]) * SECOND else None
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
         return None
 

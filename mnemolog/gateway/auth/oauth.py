@@ -23,8 +23,9 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway import parsing
 from mnemolog.gateway.auth import authentication
 from mnemolog.gateway.auth.identity import asked_tenant
-from mnemolog.gateway.call import Call, Face
-from mnemolog.gateway.responses import Problem, answer
+from mnemolog.gateway.call import Call, Gateway
+from mnemolog.gateway.responses import answer
+from mnemolog.service.errors import ServiceError
 
 _MAX_BODY = 64 << 10
 _CLIENT_ID = re.compile(r"[A-Za-z0-9._~-]{1,128}")
@@ -43,7 +44,7 @@ async def token(call: Call) -> Response:
     try:
         raw = await parsing.body(call.request, _MAX_BODY)
         form = parse_qs(raw.decode(), keep_blank_values=True, errors="strict")
-    except (Problem, ValueError):
+    except (ServiceError, ValueError):
         return _refuse("invalid_request", "the body must be a short form, percent-encoded UTF-8")
     if any(len(values) > 1 for values in form.values()):
         return _refuse("invalid_request", "a parameter is given more than once")
@@ -52,8 +53,8 @@ async def token(call: Call) -> Response:
         return _refuse("invalid_request", "grant_type is missing; send grant_type=client_credentials")
     if grant != "client_credentials":
         return _refuse("unsupported_grant_type", "the only grant type is client_credentials")
-    if call.face.settings.no_auth:
-        return answer(_for_nobody(call.face), headers=_UNCACHED)
+    if call.gateway.settings.no_auth:
+        return answer(_for_nobody(call.gateway), headers=_UNCACHED)
     try:
         return await _granted(call, form)
     except Unavailable:
@@ -62,7 +63,7 @@ async def token(call: Call) -> Response:
 
 async def _granted(call: Call, form: dict[str, list[str]]) -> Response:
     for credentials in _credentials(call.request, form):
-        client = await matching(call.face, credentials)
+        client = await matching(call.gateway, credentials)
         if client is None:
             continue
         hosts = call.request.headers.getlist("host")
@@ -71,10 +72,10 @@ async def _granted(call: Call, form: dict[str, list[str]]) -> Response:
             return _refuse(
                 "invalid_client", "the host of this request names no tenant that this client may act for", 401
             )
-        if call.face.recorder is not None:
-            call.face.recorder.came(tenant, f"client/{client['id']}")
-        return answer(authentication.issue(call.face, client, tenant), headers=_UNCACHED)
-    call.face.refusals.refused(call.request)
+        if call.ports.recorder is not None:
+            call.ports.recorder.came(tenant, f"client/{client['id']}")
+        return answer(authentication.issue(call.gateway, client, tenant), headers=_UNCACHED)
+    call.gateway.refusals.refused(call.request)
     return _refuse("invalid_client", "the client is not known, or its secret is another one", 401)
 
 
@@ -98,21 +99,21 @@ def _credentials(request: Request, form: dict[str, list[str]]) -> Iterator[Clien
         yield decoded
 
 
-async def matching(face: Face, credentials: ClientCredentials) -> ClientRow | None:
+async def matching(gateway: Gateway, credentials: ClientCredentials) -> ClientRow | None:
     """Return the client with these credentials, or None if there is none or it has expired. Raises Unavailable."""
     given = hashlib.sha256(credentials.secret.encode(errors="replace")).hexdigest()
     if not _CLIENT_ID.fullmatch(credentials.client):
         return None
     found = None
-    for row in await face.queries.clients(credentials.client):
-        if hmac.compare_digest(row["secret_sha256"], given) and not authentication.ended(face, row):
+    for row in await gateway.ports.queries.clients(credentials.client):
+        if hmac.compare_digest(row["secret_sha256"], given) and not authentication.ended(gateway, row):
             found = row
     return found
 
 
-def _for_nobody(face: Face) -> dict[str, object]:
+def _for_nobody(gateway: Gateway) -> dict[str, object]:
     """Return a fixed token while authentication is off, so that clients with credentials work unchanged."""
-    return {"access_token": "no-auth", "token_type": "bearer", "expires_in": face.settings.token_seconds}
+    return {"access_token": "no-auth", "token_type": "bearer", "expires_in": gateway.settings.token_seconds}
 
 
 def _refuse(error: str, description: str, status: int = 400) -> Response:

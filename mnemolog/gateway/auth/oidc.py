@@ -19,7 +19,7 @@ import jwt
 from mnemolog.domain.aggregates.access import RIGHTS, Right
 from mnemolog.domain.values.schema import NAME_LIMIT, TENANT_LIMIT
 from mnemolog.domain.values.times import SECOND
-from mnemolog.gateway.auth.identity import Principal
+from mnemolog.service.context import Principal
 
 ALGORITHMS: Mapping[str, frozenset[str]] = {
     "RSA": frozenset({"RS256", "RS384", "RS512", "PS256", "PS384", "PS512"}),

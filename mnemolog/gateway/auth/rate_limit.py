@@ -11,7 +11,8 @@ import math
 from dataclasses import dataclass
 
 from mnemolog.domain.values.times import SECOND
-from mnemolog.gateway.responses import HttpReason, Problem
+from mnemolog.gateway.responses import Problem
+from mnemolog.service.errors import Failure
 
 _MOST = 10_000
 """Buckets kept. Above this number, full ones are deleted, as a new one would be equal."""
@@ -39,7 +40,7 @@ class Limits:
         """Count a request at a time (µs). Raises Problem if the tenant is over its limit."""
         if seconds := self.refused(tenant, now):
             detail = f"this tenant makes more requests than it may; come again in {seconds} s, nothing has been done"
-            raise Problem(HttpReason.TOO_MANY, detail, headers={"retry-after": str(seconds)})
+            raise Problem(Failure.TOO_MANY, detail, headers={"retry-after": str(seconds)})
 
     def refused(self, tenant: str, now: int) -> int:
         """Count a request at a time (µs). Return 0 if it may pass, otherwise the seconds to wait before a repeat."""

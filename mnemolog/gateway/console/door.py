@@ -25,11 +25,13 @@ from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.auth import oauth
 from mnemolog.gateway.auth.authentication import NOBODY, AuthScheme, authenticate, ended
-from mnemolog.gateway.auth.identity import Principal, asked_tenant
-from mnemolog.gateway.call import Call, Face
+from mnemolog.gateway.auth.identity import asked_tenant
+from mnemolog.gateway.call import Call, Gateway
 from mnemolog.gateway.console.issuer_login import LONGEST, IssuerLogin, Spent
 from mnemolog.gateway.operations import Operation
-from mnemolog.gateway.responses import HttpReason, Problem, answer, invalid, nothing
+from mnemolog.gateway.responses import Problem, answer, nothing
+from mnemolog.service.context import Principal
+from mnemolog.service.errors import Failure, invalid
 
 API = "/console/api"
 OPERATOR = "operator/console"
@@ -46,24 +48,24 @@ _WRONG = "this is not valid here: it may have been revoked or used, be too old, 
 class ConsoleAuth:
     """The sessions of one process. They are signed, so gateways with the same key accept each other's."""
 
-    def __init__(self, face: Face) -> None:
+    def __init__(self, gateway: Gateway) -> None:
         """Credentials are looked up by the ports of `face`."""
-        self._face = face
-        self._key = hmac.digest(face.settings.token_key, b"mnemolog console session", "sha256")
-        self._login = IssuerLogin(face)
+        self._gateway = gateway
+        self._key = hmac.digest(gateway.settings.token_key, b"mnemolog console session", "sha256")
+        self._login = IssuerLogin(gateway)
         self._over = Spent()
         """The ids of sessions that were signed out here."""
 
-    async def enters(self, face: Face, request: Request, entrance: AuthScheme) -> Principal:
+    async def enters(self, gateway: Gateway, request: Request, entrance: AuthScheme) -> Principal:
         """Return who sends a request. Raises Problem if it does not come from the console, or nobody is signed in."""
         _refuse_others(request)
-        if face.settings.no_auth:
-            return await authenticate(face, request, entrance)
+        if gateway.settings.no_auth:
+            return await authenticate(gateway, request, entrance)
         if entrance == "open":
             return NOBODY
         found = await self._signed_in(request)
         if found is None:
-            raise Problem(HttpReason.UNAUTHENTICATED, "nobody is signed in, or not any more")
+            raise Problem(Failure.UNAUTHENTICATED, "nobody is signed in, or not any more")
         return found[0]
 
     def operations(self) -> tuple[Operation, ...]:
@@ -90,32 +92,32 @@ class ConsoleAuth:
 
     async def show(self, call: Call) -> Response:
         """Return who is signed in, and extend the session; otherwise return the ways to sign in."""
-        if self._face.settings.no_auth:
-            everybody = await authenticate(self._face, call.request, "either")
+        if self._gateway.settings.no_auth:
+            everybody = await authenticate(self._gateway, call.request, "either")
             return answer(_told(everybody) | {"open": True})
         found = await self._signed_in(call.request)
         if found is None:
-            issuer = self._face.issuer
+            issuer = self._gateway.issuer
             place = {} if issuer is None or issuer.provider is None else {"issuer": issuer.url}
-            ways = [*(["link"] if self._face.once else []), *place, "token", "client"]
+            ways = [*(["link"] if self._gateway.redeem_link else []), *place, "token", "client"]
             return answer({"error": {"code": "401", "message": "nobody is signed in", "ways": ways, **place}}, 401)
-        asker, claims = found
-        more = {"speaker": asker.speaker, "by": claims["by"], "until": to_text(_ends(claims) * SECOND)}
-        response = answer(_told(asker) | more)
+        principal, claims = found
+        more = {"speaker": principal.speaker, "by": claims["by"], "until": to_text(_ends(claims) * SECOND)}
+        response = answer(_told(principal) | more)
         return self._keep(call.request, response, claims)
 
     async def sign_in(self, call: Call) -> Response:
         """Start a session, given a one-time link, a token, a client's id and secret, or what an OIDC issuer sent."""
-        said = await parsing.document(call)
+        said = await parsing.parse_body(call)
         given = {name: said.get(name) for name in _SENT}
         if any(not isinstance(value, str) for value in given.values() if value is not None):
             message = "once, token, client, secret, code, state and issuer are texts"
             raise invalid(message, "body")
         claims = await self._claims(call.request, cast("dict[str, str | None]", given))
         if claims is None or await self._principal(claims) is None:
-            self._face.refusals.refused(call.request)
-            raise Problem(HttpReason.UNAUTHENTICATED, _WRONG)
-        claims |= {"began": self._now(), "id": self._face.entropy(16).hex()}
+            self._gateway.refusals.refused(call.request)
+            raise Problem(Failure.UNAUTHENTICATED, _WRONG)
+        claims |= {"began": self._now(), "id": self._gateway.ports.entropy(16).hex()}
         response = self._keep(call.request, nothing(), claims)
         if claims["by"] == "issuer":
             response.delete_cookie(_cookie(call.request, "-issuer"), API, httponly=True, samesite="strict")
@@ -123,7 +125,7 @@ class ConsoleAuth:
 
     async def begin(self, call: Call) -> Response:
         """Return where to sign in at the OIDC issuer. The issuer sends the browser back to the page."""
-        page = (await parsing.document(call)).get("page")
+        page = (await parsing.parse_body(call)).get("page")
         begun = await self._login.begin(page, call.request.headers.get("origin"))
         response = answer({"url": begun.url})
         _send(call.request, response, "-issuer", begun.cookie, LONGEST)
@@ -134,7 +136,7 @@ class ConsoleAuth:
         claims = self._read(call.request)
         if claims is not None:
             self._over.add(claims["id"], _ends(claims), self._now())
-        provider = self._face.issuer and self._face.issuer.provider
+        provider = self._gateway.issuer and self._gateway.issuer.provider
         out = await provider.way_out() if provider and claims is not None and claims["by"] == "issuer" else None
         response = nothing() if out is None else answer({"out": out})
         response.delete_cookie(_cookie(call.request), API, httponly=True, samesite="strict")
@@ -143,27 +145,32 @@ class ConsoleAuth:
     # ---- inside ------------------------------------------------------------------------------------------------------
 
     def _now(self) -> int:
-        return self._face.clock() // SECOND
+        return self._gateway.ports.clock() // SECOND
 
     async def _claims(self, request: Request, given: dict[str, str | None]) -> dict[str, Any] | None:
         """Return the claims of a session for these credentials, or None if they are unknown."""
         if (once := given["once"]) is not None:
-            tenant = self._face.once(once) if self._face.once is not None else None
+            tenant = self._gateway.redeem_link(once) if self._gateway.redeem_link is not None else None
             return None if tenant is None else {"by": "link", "tenant": tenant}
         if (token := given["token"]) is not None:
             token = token.strip()
             return {"by": "token", "sha256": _sha256(token), "user": user_in(token)}
         if (code := given["code"]) is not None and (state := given["state"]) is not None:
             begun = request.cookies.get(_cookie(request, "-issuer"), "")
-            asker = await self._login.finish(begun, state, code, given["issuer"])
-            who = {"tenant": asker.tenant, "actor": asker.actor, "user": asker.user, "rights": sorted(asker.rights)}
-            of = self._face.issuer and self._face.issuer.url
-            return {"by": "issuer", "issuer": of, "opens_as": asker.opens_as, **who}
+            principal = await self._login.finish(begun, state, code, given["issuer"])
+            who = {
+                "tenant": principal.tenant,
+                "actor": principal.actor,
+                "user": principal.user,
+                "rights": sorted(principal.rights),
+            }
+            of = self._gateway.issuer and self._gateway.issuer.url
+            return {"by": "issuer", "issuer": of, "opens_as": principal.opens_as, **who}
         if given["client"] is None or given["secret"] is None:
             message = "send once, or token, or client and secret, or code and state"
             raise invalid(message, "body", kind="missing")
         row = await oauth.matching(
-            self._face, oauth.ClientCredentials(given["client"].strip(), given["secret"].strip())
+            self._gateway, oauth.ClientCredentials(given["client"].strip(), given["secret"].strip())
         )
         tenant = None if row is None else asked_tenant(row, request.headers.get("host", ""))
         if row is None or tenant is None:
@@ -177,22 +184,22 @@ class ConsoleAuth:
         if claims["by"] == "issuer":
             return self._vouched(claims)
         if claims["by"] == "token":
-            row = await self._face.queries.token(claims["sha256"])
-            if row is None or ended(self._face, row):
+            row = await self._gateway.ports.queries.token(claims["sha256"])
+            if row is None or ended(self._gateway, row):
                 return None
             user = row["user"] if row.get("user_sha256") is None else claims["user"]
             if user is None and row.get("user_sha256") is not None:
                 return None
             return Principal(row["tenant"], f"token/{row['id']}", user, token_rights(user, row["roles"]))
-        for one in await self._face.queries.clients(claims["client"]):
-            if (one["tenant"], one["created"]) == (claims["zone"], claims["made"]) and not ended(self._face, one):
+        for one in await self._gateway.ports.queries.clients(claims["client"]):
+            if (one["tenant"], one["created"]) == (claims["zone"], claims["made"]) and not ended(self._gateway, one):
                 rights = client_rights(one["roles"], admin=one["admin"])
                 return Principal(claims["tenant"], f"client/{one['id']}", rights=rights)
         return None
 
     def _vouched(self, claims: dict[str, Any]) -> Principal | None:
         """Return whom an issuer let in, or None if the settings no longer trust it, or not with this tenant."""
-        issuer, tenant = self._face.issuer, claims["tenant"]
+        issuer, tenant = self._gateway.issuer, claims["tenant"]
         if issuer is None or issuer.url != claims["issuer"] or (issuer.tenants and tenant not in issuer.tenants):
             return None
         opens_as = claims.get("opens_as", "")  # a session may be older than this claim
@@ -200,8 +207,8 @@ class ConsoleAuth:
 
     async def _signed_in(self, request: Request) -> tuple[Principal, dict[str, Any]] | None:
         claims = self._read(request)
-        asker = None if claims is None else await self._principal(claims)
-        return None if claims is None or asker is None else (asker, claims)
+        principal = None if claims is None else await self._principal(claims)
+        return None if claims is None or principal is None else (principal, claims)
 
     def _read(self, request: Request) -> dict[str, Any] | None:
         """Return the claims in the cookie, or None if it is missing, expired or not signed here."""
@@ -231,14 +238,19 @@ def _refuse_others(request: Request) -> None:
         own = request.method in _SAFE
     if not own or request.headers.get("x-console") != "1":
         detail = "only the console's own page asks here; programs use the same routes without /console/api"
-        raise Problem(HttpReason.FORBIDDEN, detail)
+        raise Problem(Failure.FORBIDDEN, detail)
     kind = request.headers.get("content-type", "").partition(";")[0].strip().lower()
     if kind not in {"", "application/json"}:
-        raise Problem(HttpReason.MEDIA_TYPE, "send JSON, and say so: Content-Type: application/json")
+        raise Problem(Failure.MEDIA_TYPE, "send JSON, and say so: Content-Type: application/json")
 
 
-def _told(asker: Principal) -> dict[str, Any]:
-    return {"tenant": asker.tenant, "name": asker.actor, "user": asker.user, "rights": sorted(asker.rights)}
+def _told(principal: Principal) -> dict[str, Any]:
+    return {
+        "tenant": principal.tenant,
+        "name": principal.actor,
+        "user": principal.user,
+        "rights": sorted(principal.rights),
+    }
 
 
 def _ends(claims: dict[str, Any]) -> int:

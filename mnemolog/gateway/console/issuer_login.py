@@ -25,9 +25,10 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import SECOND
 from mnemolog.gateway.auth import oidc
-from mnemolog.gateway.auth.identity import Principal
-from mnemolog.gateway.call import Face
-from mnemolog.gateway.responses import HttpReason, Problem, invalid
+from mnemolog.gateway.call import Gateway
+from mnemolog.gateway.responses import Problem
+from mnemolog.service.context import Principal
+from mnemolog.service.errors import Failure, ServiceError, invalid
 
 LONGEST = 600
 """Seconds that signing in may take."""
@@ -74,14 +75,14 @@ class Begun(NamedTuple):
 class IssuerLogin:
     """Begins and finishes sign-ins at the issuer of a face."""
 
-    def __init__(self, face: Face) -> None:
+    def __init__(self, gateway: Gateway) -> None:
         """Sign with a key that is made from the face's."""
-        self._face = face
-        self._key = hmac.digest(face.settings.token_key, b"mnemolog console sign-in", "sha256")
+        self._gateway = gateway
+        self._key = hmac.digest(gateway.settings.token_key, b"mnemolog console sign-in", "sha256")
         self._spent = Spent()
 
     def _parts(self) -> tuple[oidc.Issuer, oidc.Provider]:
-        issuer = self._face.issuer
+        issuer = self._gateway.issuer
         if issuer is None or issuer.provider is None:
             detail = "nobody can sign in at an identity provider here: MNEMOLOG_OIDC_CLIENT is not set"
             raise Problem(Reason.NOT_FOUND, detail)
@@ -94,11 +95,11 @@ class IssuerLogin:
         if found is None or origin not in {None, found["origin"]}:
             message = "page is the URL of this console"
             raise invalid(message, "body")
-        state = self._face.entropy(16).hex()
+        state = self._gateway.ports.entropy(16).hex()
         try:
             address = await provider.address()
         except Unavailable:
-            raise Problem(HttpReason.AWAY, _AWAY) from None
+            raise Problem(Failure.AWAY, _AWAY) from None
         challenge = _text(hashlib.sha256(self._secret("verifier", state).encode()).digest())
         asked = {
             "response_type": "code",
@@ -118,7 +119,7 @@ class IssuerLogin:
         issuer, provider = self._parts()
         page = self._page(cookie, state)
         if page is None or state in self._spent:
-            raise Problem(HttpReason.UNAUTHENTICATED, _OLD)
+            raise Problem(Failure.UNAUTHENTICATED, _OLD)
         if sender not in {None, issuer.url}:  # RFC 9207
             why = f"the answer is from the issuer {ascii(sender)[:_TOLD]}, not {issuer.url!r}"
             raise _wrong(why)
@@ -134,10 +135,10 @@ class IssuerLogin:
                     tokens["error"],
                     _OURS if tokens["error"] in {"invalid_client", "unauthorized_client"} else "",
                 )
-                raise Problem(HttpReason.UNAUTHENTICATED, f"the identity provider refused: {_reason(tokens)}")
+                raise Problem(Failure.UNAUTHENTICATED, f"the identity provider refused: {_reason(tokens)}")
             return await self._principal(issuer, provider, tokens, self._secret("nonce", state))
         except Unavailable:
-            raise Problem(HttpReason.AWAY, _AWAY) from None
+            raise Problem(Failure.AWAY, _AWAY) from None
 
     def _page(self, cookie: str, state: str) -> str | None:
         """Return where the sign-in with this state began, or None if this cookie does not belong to it or is old."""
@@ -152,7 +153,7 @@ class IssuerLogin:
         self, issuer: oidc.Issuer, provider: oidc.Provider, tokens: Mapping[str, Any], nonce: str
     ) -> Principal:
         """Verify the ID token, which proves who signed in here, and return what the person may do."""
-        now = self._face.clock()
+        now = self._gateway.ports.clock()
         proof = await oidc.verified(issuer, str(tokens.get("id_token")), now, provider.client)
         if isinstance(proof, oidc.Invalid):
             why = f"the ID token is not valid: {proof.why or 'it cannot be read'}"
@@ -170,7 +171,7 @@ class IssuerLogin:
         found = oidc.speaking(issuer, claims)
         if isinstance(found, oidc.Invalid):
             _log.warning("somebody signed in at the issuer, but cannot be let in by the %s: %s", kind, found.why)
-            raise Problem(HttpReason.UNAUTHENTICATED, _UNKNOWN)
+            raise Problem(Failure.UNAUTHENTICATED, _UNKNOWN)
         if oidc.claim(claims, issuer.roles) is None:
             _log.info(
                 "somebody signed in at the issuer without roles: no claim %s (MNEMOLOG_OIDC_ROLES_CLAIM) in the %s",
@@ -180,7 +181,7 @@ class IssuerLogin:
         return found
 
     def _now(self) -> int:
-        return self._face.clock() // SECOND
+        return self._gateway.ports.clock() // SECOND
 
     def _secret(self, purpose: str, state: str) -> str:
         return _text(hmac.digest(self._key, f"{purpose} {state}".encode(errors="replace"), "sha256"))
@@ -190,10 +191,10 @@ def _text(raw: bytes) -> str:
     return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
 
 
-def _wrong(why: str) -> Problem:
+def _wrong(why: str) -> ServiceError:
     """Log why an answer of the issuer lets nobody in, and return the error to raise."""
     _log.warning("somebody could not sign in at the issuer: %s", why)
-    return Problem(HttpReason.UNAUTHENTICATED, _WRONG)
+    return Problem(Failure.UNAUTHENTICATED, _WRONG)
 
 
 def _reason(answer: Mapping[str, Any]) -> str:

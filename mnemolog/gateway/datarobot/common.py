@@ -16,7 +16,8 @@ from mnemolog.domain.ports.queries import SessionRow, SpaceRow
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.responses import Problem, answer, missing
+from mnemolog.gateway.responses import Problem, answer
+from mnemolog.service.errors import ServiceError, missing
 
 PAGE = 100
 SPACE = "memory space"
@@ -39,8 +40,8 @@ async def version(call: Call) -> Response:
 
 def paging(parameters: dict[str, list[str]]) -> Paging:
     """Read `offset` and `limit` of a query."""
-    offset = parsing.whole(parameters, "offset", least=0)
-    limit = parsing.whole(parameters, "limit", least=1, most=PAGE)
+    offset = parsing.parse_int(parameters, "offset", least=0)
+    limit = parsing.parse_int(parameters, "limit", least=1, most=PAGE)
     return Paging(offset or 0, PAGE if limit is None else limit)
 
 
@@ -61,7 +62,7 @@ def session_id(call: Call) -> str:
 
 async def readable_space(call: Call, identifier: str) -> SpaceRow:
     """Return a space, if the caller may see it. Raises Problem otherwise."""
-    row = await call.face.queries.space(call.asker.tenant, call.asker.user, identifier)
+    row = await call.ports.queries.space(call.principal.tenant, call.principal.user, identifier)
     if row is None:
         raise missing(SPACE)
     return row
@@ -69,7 +70,7 @@ async def readable_space(call: Call, identifier: str) -> SpaceRow:
 
 async def user_of(call: Call, space: str) -> str:
     """Return the user to whom a space belongs, for commands. Raises Problem if the caller may not see it."""
-    return call.asker.user if call.asker.user is not None else (await readable_space(call, space))["user"]
+    return call.principal.user if call.principal.user is not None else (await readable_space(call, space))["user"]
 
 
 async def session_target(call: Call) -> commands.SessionTarget:
@@ -81,18 +82,18 @@ async def session_target(call: Call) -> commands.SessionTarget:
 async def readable_session(call: Call, space: str, identifier: str) -> SessionRow:
     """Return a session, if the caller may see its space. Raises Problem otherwise."""
     await readable_space(call, space)
-    row = await call.face.queries.session(call.asker.tenant, space, identifier)
+    row = await call.ports.queries.session(call.principal.tenant, space, identifier)
     if row is None:
         raise missing(SESSION)
     return row
 
 
-def conflict(problem: Problem, name: str, key: str | None, url: str) -> Problem:
+def conflict(problem: ServiceError, name: str, key: str | None, url: str) -> ServiceError:
     """Return the problem of a deduplication key that is taken in the form that the SDKs expect; others unchanged.
 
     `name` is `Session` or `MemorySpace`, `url` the collection's path; the existing resource's id is appended.
     """
-    if problem.kind is not Reason.KEY_TAKEN:
+    if problem.reason is not Reason.KEY_TAKEN:
         return problem
     found = problem.existing
     where = None if found is None else f"{url}{found}/"
@@ -102,4 +103,4 @@ def conflict(problem: Problem, name: str, key: str | None, url: str) -> Problem:
         f"existing{name}Id": found,
         f"existing{name}Url": where,
     }
-    return Problem(problem.kind, problem.detail, extra=extra, headers={"location": where} if where else {})
+    return Problem(problem.reason, problem.detail, extra=extra, headers={"location": where} if where else {})

@@ -31,8 +31,8 @@ from mnemolog.gateway.datarobot.common import (
     space_id,
 )
 from mnemolog.gateway.parsing import Shape, take, take_each
-from mnemolog.gateway.responses import answer, invalid, missing, nothing
-from mnemolog.gateway.writes import write
+from mnemolog.gateway.responses import answer, nothing
+from mnemolog.service.errors import invalid, missing
 
 _EVENT = "event"
 _ENTRY = "event/"
@@ -45,9 +45,9 @@ _MAX_DIGITS = 15
 
 async def append(call: Call) -> Response:
     """Append an event."""
-    event = take(NEW_EVENT, _clean(await parsing.document(call)))
+    event = take(NEW_EVENT, _clean(await parsing.parse_body(call)))
     target = await session_target(call)
-    accepted = await write(call, commands.AppendEvents(target=target, parts=(event,)), SESSION)
+    accepted = await call.send(commands.AppendEvents(target=target, parts=(event,)), SESSION)
     return answer((await _written(call, target, accepted))[0], 201)
 
 
@@ -55,7 +55,7 @@ async def append_batch(call: Call) -> Response:
     """Append up to 200 events with consecutive sequence ids. If one is refused, all are."""
     events = take_each(NEW_EVENT, await _batch(call), "body", "events")
     target = await session_target(call)
-    accepted = await write(call, commands.AppendEvents(target=target, parts=events), SESSION)
+    accepted = await call.send(commands.AppendEvents(target=target, parts=events), SESSION)
     return answer({"items": await _written(call, target, accepted)}, 201)
 
 
@@ -67,10 +67,10 @@ async def update(call: Call) -> Response:
     if token is not None:
         _check_time(token, "query", "createdAt")
         fields["createdAt"] = token
-    document = _clean(await parsing.document(call))
+    document = _clean(await parsing.parse_body(call))
     change = take(EVENT_CHANGE, {name: document[name] for name in _FIELDS if name in document} | fields)
     target = await session_target(call)
-    accepted = await write(call, commands.UpdateEvents(target=target, parts=(change,)), SESSION)
+    accepted = await call.send(commands.UpdateEvents(target=target, parts=(change,)), SESSION)
     return answer((await _written(call, target, accepted))[0])
 
 
@@ -87,7 +87,7 @@ async def update_batch(call: Call) -> Response:
         if change.created_at is not None:
             _check_time(change.created_at, "body", "events", index, "createdAt")
     target = await session_target(call)
-    accepted = await write(call, commands.UpdateEvents(target=target, parts=changes), SESSION)
+    accepted = await call.send(commands.UpdateEvents(target=target, parts=changes), SESSION)
     return answer({"items": await _written(call, target, accepted)})
 
 
@@ -95,7 +95,7 @@ async def delete(call: Call) -> Response:
     """Hide an event. Its sequence id is not used again."""
     session, sequence = await session_target(call), _sequence(call)
     target = commands.EventTarget(space=session.space, user=session.user, session=session.session, sequence=sequence)
-    await write(call, commands.DeleteEvent(target=target), _EVENT)
+    await call.send(commands.DeleteEvent(target=target), _EVENT)
     return nothing()
 
 
@@ -103,7 +103,7 @@ async def listing(call: Call) -> Response:
     """List events by sequence id: a page, or the last n."""
     parameters = parsing.query(call.request)
     page = paging(parameters)
-    newest = parsing.whole(parameters, "lastN", least=1, most=PAGE)
+    newest = parsing.parse_int(parameters, "lastN", least=1, most=PAGE)
     if newest is not None and "offset" in parameters:
         message = "lastN and offset exclude each other"
         raise invalid(message, "query", "lastN")
@@ -112,8 +112,8 @@ async def listing(call: Call) -> Response:
         newest = page.limit
     session = await readable_session(call, space_id(call), session_id(call))
     wanted = EventFilter(parsing.last(parameters, "eventType"), newest, page.offset, page.limit)
-    rows, total = await call.face.queries.events(call.asker.tenant, session["id"], wanted)
-    call.used("list", len(rows), stream=f"session/{session['id']}")
+    rows, total = await call.ports.queries.events(call.principal.tenant, session["id"], wanted)
+    call.record_usage("list", len(rows), stream=f"session/{session['id']}")
     return listed([event_of(row) for row in rows], page, total)
 
 
@@ -137,7 +137,7 @@ def _sequence(call: Call) -> int:
 
 
 async def _batch(call: Call) -> Sequence[Any]:
-    events = (await parsing.document(call)).get("events")
+    events = (await parsing.parse_body(call)).get("events")
     if not isinstance(events, list) or not 1 <= len(events) <= BATCH_LIMIT:
         message = f"must be a list of 1 to {BATCH_LIMIT} events"
         raise invalid(message, "body", "events", kind="list_type")
@@ -166,7 +166,7 @@ async def _written(call: Call, target: commands.SessionTarget, accepted: Accepte
         await readable_session(call, target.space, target.session)
     subjects = [fact.subject for fact in accepted.facts if fact.subject.startswith(_ENTRY)]
     sequences = [int(subject.removeprefix(_ENTRY)) for subject in subjects]
-    rows = await call.face.queries.event_rows(call.asker.tenant, target.session, sequences)
+    rows = await call.ports.queries.event_rows(call.principal.tenant, target.session, sequences)
     found = [event_of(row) for row in rows if row is not None]
     if not found:
         raise missing(_EVENT)

@@ -7,7 +7,7 @@ from typing import Any
 from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.gateway.datarobot import common, sessions, spaces
 from mnemolog.gateway.datarobot import events as datarobot_events
-from mnemolog.gateway.operations import Operation, Parameter, whole
+from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of
 
 _TEXT = {"type": "string"}
@@ -17,8 +17,8 @@ _SESSIONS = _SPACE + "sessions/"
 _SESSION = _SESSIONS + "{session}/"
 _EVENTS = _SESSION + "events/"
 _PAGE = (
-    Parameter("offset", "how many to skip", whole(0, default=0)),
-    Parameter("limit", "how many at most", whole(1, common.PAGE, common.PAGE)),
+    Parameter("offset", "how many to skip", int_schema(0, default=0)),
+    Parameter("limit", "how many at most", int_schema(1, common.PAGE, common.PAGE)),
 )
 _KEY = Parameter("deduplicationKey", "the one with exactly this key", _TEXT)
 _HELLO = {"body": {"content": "Hello"}, "emitter": {"type": "user", "id": "ada"}, "type": "message"}
@@ -217,7 +217,7 @@ DATAROBOT = (
         answer="Events",
         parameters=(
             *_PAGE,
-            Parameter("lastN", "the last n, oldest first; not with offset", whole(1, common.PAGE)),
+            Parameter("lastN", "the last n, oldest first; not with offset", int_schema(1, common.PAGE)),
             Parameter("eventType", "events of this type only", _TEXT),
         ),
         errors=(404, 422),

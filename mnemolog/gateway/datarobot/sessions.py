@@ -27,8 +27,8 @@ from mnemolog.gateway.datarobot.common import (
     user_of,
 )
 from mnemolog.gateway.parsing import Shape, take
-from mnemolog.gateway.responses import Problem, answer, invalid, nothing
-from mnemolog.gateway.writes import write
+from mnemolog.gateway.responses import answer, nothing
+from mnemolog.service.errors import ServiceError, invalid
 
 _FIELDS = {"description": "description", "metadata": "metadata", "lifecycleStrategies": "lifecycle_strategies"}
 NEW_SESSION = Shape(
@@ -42,11 +42,11 @@ _SHORTEST_SEARCH = 3
 async def create(call: Call) -> Response:
     """Open a session; without a lifecycle strategy it is soft-deleted after 180 days."""
     space = space_id(call)
-    new = take(NEW_SESSION, await parsing.document(call))
+    new = take(NEW_SESSION, await parsing.parse_body(call))
     target = commands.InSpace(space=space, user=await user_of(call, space))
     try:
-        accepted = await write(call, commands.CreateSession(target=target, parts=(new,)), SPACE)
-    except Problem as problem:
+        accepted = await call.send(commands.CreateSession(target=target, parts=(new,)), SPACE)
+    except ServiceError as problem:
         url = f"/memory/{target.space}/sessions/"
         raise conflict(problem, "Session", new.deduplication_key, url) from None
     return answer(session_of(await readable_session(call, target.space, accepted.facts[0].subject)), 201)
@@ -64,34 +64,36 @@ async def listing(call: Call) -> Response:
         tuple(parameters.get("participants", ())), part, parsing.last(parameters, "deduplicationKey")
     )
     space = await readable_space(call, space_id(call))
-    tenant = call.asker.tenant
-    rows, total = await call.face.queries.sessions(tenant, space["id"], wanted, page.offset, page.limit)
-    call.used("list", len(rows), stream=f"space/{space['id']}")
+    tenant = call.principal.tenant
+    rows, total = await call.ports.queries.sessions(tenant, space["id"], wanted, page.offset, page.limit)
+    call.record_usage("list", len(rows), stream=f"space/{space['id']}")
     return listed([session_of(row) for row in rows], page, total)
 
 
 async def read(call: Call) -> Response:
     """Show a session."""
     row = await readable_session(call, space_id(call), session_id(call))
-    call.used("read", 1, stream=f"session/{row['id']}")
+    call.record_usage("read", 1, stream=f"session/{row['id']}")
     return answer(session_of(row))
 
 
 async def update(call: Call) -> Response:
     """Change a session. Each change increases its version by one. A body without known fields changes nothing."""
     space, session = space_id(call), session_id(call)
-    document = await parsing.document(call)
+    document = await parsing.parse_body(call)
     version = _expected_version(call)
     if not SESSION_CHANGE.fields(document):
         return await read(call)
     change = take(SESSION_CHANGE, document)
     # A new strategy may hide the session at once, if its count has been reached. Then it could not be read afterwards.
-    before = await call.face.queries.session(call.asker.tenant, space, session) if change.lifecycle_strategies else None
+    before = (
+        await call.ports.queries.session(call.principal.tenant, space, session) if change.lifecycle_strategies else None
+    )
     target = commands.VersionedSession(space=space, user=await user_of(call, space), session=session, version=version)
-    await write(call, commands.UpdateSession(target=target, parts=(change,)), SESSION)
+    await call.send(commands.UpdateSession(target=target, parts=(change,)), SESSION)
     try:
         row = await readable_session(call, space, session)
-    except Problem:
+    except ServiceError:
         if before is None:
             raise
         row = cast("SessionRow", {**before, **sent(change), "version": before["version"] + 1})
@@ -100,7 +102,7 @@ async def update(call: Call) -> Response:
 
 async def delete(call: Call) -> Response:
     """Hide a session with its events."""
-    await write(call, commands.DeleteSession(target=await session_target(call)), SESSION)
+    await call.send(commands.DeleteSession(target=await session_target(call)), SESSION)
     return nothing()
 
 

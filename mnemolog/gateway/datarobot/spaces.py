@@ -14,8 +14,8 @@ from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.datarobot.common import SPACE, conflict, listed, paging, readable_space, space_id, user_of
 from mnemolog.gateway.parsing import Shape, take
-from mnemolog.gateway.responses import Problem, answer, nothing
-from mnemolog.gateway.writes import write
+from mnemolog.gateway.responses import answer, nothing
+from mnemolog.service.errors import ServiceError
 
 _TEXTS = {
     "description": "description",
@@ -29,11 +29,11 @@ SPACE_CHANGE = Shape(space.SpaceChange, _TEXTS)
 
 async def create(call: Call) -> Response:
     """Open a memory space. The body is optional."""
-    new = take(NEW_SPACE, await parsing.document(call))
-    command = space.CreateSpace(target=space.ByUser(user=call.asker.speaker), parts=(new,))
+    new = take(NEW_SPACE, await parsing.parse_body(call))
+    command = space.CreateSpace(target=space.ByUser(user=call.principal.speaker), parts=(new,))
     try:
-        accepted = await write(call, command, SPACE)
-    except Problem as problem:
+        accepted = await call.send(command, SPACE)
+    except ServiceError as problem:
         raise conflict(problem, "MemorySpace", new.deduplication_key, "/memory/") from None
     return answer(space_of(call, await readable_space(call, accepted.facts[0].subject)), 201)
 
@@ -45,27 +45,27 @@ async def listing(call: Call) -> Response:
     """
     parameters = parsing.query(call.request)
     page, key = paging(parameters), parsing.last(parameters, "deduplicationKey")
-    user = call.asker.user if key is None else call.asker.speaker
-    rows, total = await call.face.queries.spaces(call.asker.tenant, user, key, page.offset, page.limit)
-    call.used("list", len(rows))
+    user = call.principal.user if key is None else call.principal.speaker
+    rows, total = await call.ports.queries.spaces(call.principal.tenant, user, key, page.offset, page.limit)
+    call.record_usage("list", len(rows))
     return listed([space_of(call, row) for row in rows], page, total)
 
 
 async def read(call: Call) -> Response:
     """Show a memory space."""
     row = await readable_space(call, space_id(call))
-    call.used("read", 1, stream=f"space/{row['id']}")
+    call.record_usage("read", 1, stream=f"space/{row['id']}")
     return answer(space_of(call, row))
 
 
 async def update(call: Call) -> Response:
     """Change a memory space: null clears a field. A body without known fields changes nothing."""
     identifier = space_id(call)
-    document = await parsing.document(call)
+    document = await parsing.parse_body(call)
     if SPACE_CHANGE.fields(document):
         change = take(SPACE_CHANGE, document)
         target = InSpace(space=identifier, user=await user_of(call, identifier))
-        await write(call, space.UpdateSpace(target=target, parts=(change,)), SPACE)
+        await call.send(space.UpdateSpace(target=target, parts=(change,)), SPACE)
     else:
         return await read(call)
     return answer(space_of(call, await readable_space(call, identifier)))
@@ -75,7 +75,7 @@ async def delete(call: Call) -> Response:
     """Hide a memory space with its sessions and their events."""
     identifier = space_id(call)
     target = InSpace(space=identifier, user=await user_of(call, identifier))
-    await write(call, space.DeleteSpace(target=target), SPACE)
+    await call.send(space.DeleteSpace(target=target), SPACE)
     return nothing()
 
 
@@ -84,7 +84,7 @@ def space_of(call: Call, row: SpaceRow) -> dict[str, Any]:
     return {
         "memorySpaceId": row["id"],
         "userId": row["user"],
-        "tenantId": call.asker.tenant,
+        "tenantId": call.principal.tenant,
         "description": row["description"],
         "llmModelName": row["llm_model_name"],
         "llmBaseUrl": row["llm_base_url"],

@@ -14,6 +14,7 @@ import json
 import logging
 import traceback
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
@@ -30,7 +31,8 @@ from mnemolog.gateway.call import Call
 from mnemolog.gateway.native.memories import MEMORIES
 from mnemolog.gateway.native.owners import AGENT, user_of
 from mnemolog.gateway.operations import Operation, Parameter
-from mnemolog.gateway.responses import HttpReason, Problem, answer
+from mnemolog.gateway.responses import Problem, answer
+from mnemolog.service.errors import Failure, ServiceError
 
 if TYPE_CHECKING:
     from mcp.server.mcpserver import Context, MCPServer
@@ -49,17 +51,17 @@ async def speak(call: Call) -> Response:
     """Answer a message of the protocol."""
     asked = parsing.query(call.request)
     user = parsing.last(asked, "user")
-    if user is None and call.asker.user is None:
-        user = call.asker.opens_as or None  # without authentication
+    if user is None and call.principal.user is None:
+        user = call.principal.opens_as or None  # without authentication
     user = user_of(call, user, "query")
     agent = parsing.last(asked, "agent") or AGENT
     try:
         server = await asyncio.to_thread(_server)  # the first call imports much
     except ModuleNotFoundError:
-        raise Problem(HttpReason.AWAY, "this server has no MCP: pip install 'mnemolog[mcp]' there") from None
+        raise Problem(Failure.AWAY, "this server has no MCP: pip install 'mnemolog[mcp]' there") from None
     from mnemolog.gateway.mcp.tools import Asker
 
-    said = await parsing.body(call.request, call.face.settings.max_body)
+    said = await parsing.body(call.request, call.gateway.settings.max_body)
     headers = [(name, value.strip()) for name, value in call.request.scope["headers"] if name not in _OURS]
     scope = {
         **call.request.scope,
@@ -155,9 +157,13 @@ class _Asking:
 
         try:
             said = await _HANDLERS[method, path](
-                Call(self._call.face, Request(scope, _bringing(content)), self._call.asker)
+                Call(
+                    self._call.gateway,
+                    Request(scope, _bringing(content)),
+                    replace(self._call.context, idempotency_key=None, positions={}),
+                )
             )
-        except Problem as problem:
+        except ServiceError as problem:
             raise ToolError(problem.detail) from None
         except Unavailable:
             message = "the memory cannot be reached now; try again shortly"
@@ -173,7 +179,7 @@ class _Asking:
 
 async def metadata(call: Call) -> Response:
     """Return the issuer whose tokens are accepted at `/mcp` (RFC 9728); 404 if none is configured."""
-    issuer = call.face.issuer
+    issuer = call.gateway.issuer
     if issuer is None:
         raise Problem(Reason.NOT_FOUND, "no issuer is configured here: use an API token")
     return answer(resource.described(issuer, call.request))

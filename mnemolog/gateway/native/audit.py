@@ -23,9 +23,10 @@ from mnemolog.domain.values.schema import Json, Name
 from mnemolog.domain.values.times import from_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.operations import Operation, Parameter, whole
+from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of, take
-from mnemolog.gateway.responses import HttpReason, Problem, answer, invalid
+from mnemolog.gateway.responses import Problem, answer
+from mnemolog.service.errors import Failure, invalid
 
 
 class PastSearch(BaseModel):
@@ -88,12 +89,12 @@ async def show_state(call: Call) -> Response:
 
 async def search_past(call: Call) -> Response:
     """Search an owner's memories as they were at a time in the past."""
-    asked = take(PAST_SEARCH, await parsing.document(call))
-    scope = Scope(call.asker.tenant, asked.agent, asked.invoker)
+    asked = take(PAST_SEARCH, await parsing.parse_body(call))
+    scope = Scope(call.principal.tenant, asked.agent, asked.invoker)
 
     async def find(audits: Audits, told: OnProgress) -> Json:
         found = await audits.search(scope, asked.query, asked.threshold, asked.top, asked.as_of, told)
-        call.used("audit", len(found["value"]), agent=asked.agent, invoker=asked.invoker, query=asked.query)
+        call.record_usage("audit", len(found["value"]), agent=asked.agent, invoker=asked.invoker, query=asked.query)
         return found
 
     return await _answered(call, find)
@@ -101,12 +102,12 @@ async def search_past(call: Call) -> Response:
 
 async def show_usage(call: Call) -> Response:
     """Return who read what, when and how often: the newest records, and their total number."""
-    if call.face.usage is None:
-        raise Problem(HttpReason.AWAY, "this server keeps no usage log")
+    if call.gateway.usage is None:
+        raise Problem(Failure.AWAY, "this server keeps no usage log")
     asked = parsing.query(call.request)
-    limit = parsing.whole(asked, "limit", least=1, most=USAGE_MOST)
+    limit = parsing.parse_int(asked, "limit", least=1, most=USAGE_MOST)
     wanted = UsageWanted(
-        call.asker.tenant,
+        call.principal.tenant,
         parsing.last(asked, "agentID"),
         parsing.last(asked, "invokerID"),
         parsing.last(asked, "stream"),
@@ -114,20 +115,20 @@ async def show_usage(call: Call) -> Response:
         _instant(asked, "since"),
         _instant(asked, "before"),
     )
-    total, records = await call.face.usage(wanted, USAGE_LIMIT if limit is None else limit)
-    call.used("audit", len(records), agent=wanted.agent, invoker=wanted.invoker, stream=wanted.stream)
+    total, records = await call.gateway.usage(wanted, USAGE_LIMIT if limit is None else limit)
+    call.record_usage("audit", len(records), agent=wanted.agent, invoker=wanted.invoker, stream=wanted.stream)
     return answer({"records": [record.plain() for record in records], "total": total})
 
 
 def _question(call: Call) -> AuditQuestion:
     asked = parsing.query(call.request)
     names = {"stream": "stream", "agentID": "agent", "invokerID": "invoker", "command": "command"}
-    return AuditQuestion(call.asker.tenant, **{name: parsing.last(asked, wire) for wire, name in names.items()})
+    return AuditQuestion(call.principal.tenant, **{name: parsing.last(asked, wire) for wire, name in names.items()})
 
 
 def _used(call: Call, question: AuditQuestion, found: int) -> None:
     stream = question.stream if question.command is None else f"command/{question.command}"
-    call.used("audit", found, agent=question.agent, invoker=question.invoker, stream=stream)
+    call.record_usage("audit", found, agent=question.agent, invoker=question.invoker, stream=stream)
 
 
 def _instant(asked: dict[str, list[str]], name: str) -> int | None:
@@ -140,9 +141,9 @@ def _instant(asked: dict[str, list[str]], name: str) -> int | None:
 
 
 async def _answered(call: Call, find: Find) -> Response:
-    audits = call.face.audits
+    audits = call.ports.audits
     if audits is None:
-        raise Problem(HttpReason.AWAY, "this server answers no audits")
+        raise Problem(Failure.AWAY, "this server answers no audits")
     if LINES in call.request.headers.get("accept", ""):
         return StreamingResponse(_told(audits, find), media_type=LINES)
     try:
@@ -248,7 +249,7 @@ AUDIT = (
             Parameter("actor", "a principal, such as client/planner", _TEXT),
             Parameter("since", "only records that began at this time or later", _TEXT),
             Parameter("before", "only records that began before this time", _TEXT),
-            Parameter("limit", "how many at most", whole(1, USAGE_MOST, USAGE_LIMIT)),
+            Parameter("limit", "how many at most", int_schema(1, USAGE_MOST, USAGE_LIMIT)),
         ),
         errors=(400, 403),
     ),

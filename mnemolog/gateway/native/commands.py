@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from starlette.responses import Response
@@ -28,11 +29,10 @@ from mnemolog.domain.values.ids import command_id
 from mnemolog.domain.values.rules import COMMAND_LIMIT
 from mnemolog.domain.values.schema import Command
 from mnemolog.gateway import parsing
-from mnemolog.gateway.auth.identity import check, whose
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.operations import Operation, Parameter
-from mnemolog.gateway.responses import HttpReason, Problem, answer, invalid
-from mnemolog.gateway.writes import surrounded
+from mnemolog.gateway.responses import Problem, answer
+from mnemolog.service.errors import Failure, ServiceError, invalid
 
 _BODY = COMMAND_LIMIT + (64 << 10)
 _WAIT = re.compile(r'(?:^|[,;\s])wait(?:\s*=\s*"?([0-9]{1,6})"?)?\s*(?=$|[,;])', re.IGNORECASE)
@@ -47,14 +47,14 @@ async def publish(call: Call) -> Response:
     if wait:
         call.headers["preference-applied"] = f"wait={wait:g}"
     try:
-        async with asyncio.timeout(wait + call.face.settings.write_wait):
-            published = await call.face.commands.publish(envelopes, wait)
+        async with asyncio.timeout(wait + call.gateway.settings.write_wait):
+            published = await call.gateway.commands.publish(envelopes, wait)
     except (Unavailable, TimeoutError):
         detail = (
             f"{len(envelopes)} commands were sent, the first of them {envelopes[0].id}, but it is not known whether all"
             " were taken; send the same request again, with the same ids, which is safe"
         )
-        raise Problem(HttpReason.LATE, detail) from None
+        raise Problem(Failure.LATE, detail) from None
     receipts = [_receipt(*one) for one in zip(documents, envelopes, published, strict=True)]
     status = 200 if wait and all(one.outcome is not None for one in published) else 202
     return answer({"items": receipts} if batch else receipts[0], status)
@@ -67,13 +67,13 @@ def _is_batch(call: Call) -> bool:
             f"send one CloudEvent as {cloud_event.STRUCTURED}, or an array of them as {cloud_event.BATCH}; the binary"
             " mode is not served"
         )
-        raise Problem(HttpReason.MEDIA_TYPE, detail)
+        raise Problem(Failure.MEDIA_TYPE, detail)
     return given == cloud_event.BATCH
 
 
 async def _documents(call: Call, *, batch: bool) -> Sequence[Any]:
     raw = await parsing.body(call.request, _BODY)
-    call.received = len(raw)
+    call.context.request_bytes = len(raw)
     try:
         value = canonical_json.loads(raw)
     except ValueError as error:
@@ -93,47 +93,46 @@ async def _envelope(call: Call, document: Any, index: int | None) -> Envelope:
         return await _checked(call, document)
     except Malformed as error:
         raise invalid(str(error), "body", *(() if index is None else (index,))) from None
-    except Problem as problem:
+    except ServiceError as problem:
         if index is None:
             raise
         detail = f"item {index}: {problem.detail}"
-        raise Problem(problem.kind, detail, headers=problem.headers) from None
+        raise Problem(problem.reason, detail) from None
 
 
 async def _checked(call: Call, document: Any) -> Envelope:
     event, command = cloud_event.read(document)
-    asker = call.asker
-    if event.tenant is not None and event.tenant != asker.tenant:
+    principal = call.principal
+    if event.tenant is not None and event.tenant != principal.tenant:
         detail = "the event names another tenant than the credential; leave it out, or use that tenant's credential"
-        raise Problem(HttpReason.FORBIDDEN, detail)
+        raise Problem(Failure.FORBIDDEN, detail)
     if not event.id.strip():
         message_ = "id: must not be blank"
         raise Malformed(message_)
     await _authorize(call, command)
-    identifier = command_id(asker.tenant, asker.actor, event.id)
-    return surrounded(
-        call, identifier, command, "thing", event.traceparent or call.request.headers.get("traceparent", "")
-    )
+    identifier = command_id(principal.tenant, principal.actor, event.id)
+    context = replace(call.context, traceparent=event.traceparent or call.context.traceparent)
+    return call.ports.bus.make_envelope(context, identifier, command)
 
 
 async def _authorize(call: Call, command: Command) -> None:
     """Raise Problem if the caller may not give this command, whichever route it uses."""
     match command.target:
         case space.ByUser(user=user) | session_commands.InSpace(user=user):
-            whose(call.asker, user)
+            call.principal.resolve_user(user)
         case memory.Owner(invoker=user) | message.Conversation(invoker=user):
-            whose(call.asker, user)
+            call.principal.resolve_user(user)
         case memory.MemoryTarget(memory=identifier):
             await call.check_change("memory", identifier)
         case message.MessageTarget(message=identifier):
             await call.check_change("message", identifier)
         case policy.Tenant():
-            check(call.asker, "admin")
+            call.principal.require_right("admin")
         case _:
             detail = "this command is for operators and workers; it cannot be published over HTTP"
-            raise Problem(HttpReason.FORBIDDEN, detail)
+            raise Problem(Failure.FORBIDDEN, detail)
     if not isinstance(command.target, policy.Tenant):
-        check(call.asker, "person", "program")
+        call.principal.require_right("person", "program")
 
 
 def _wanted_wait(call: Call) -> float:
@@ -141,7 +140,7 @@ def _wanted_wait(call: Call) -> float:
     found = _WAIT.search(",".join(call.request.headers.getlist("prefer")))
     if found is None:
         return 0.0
-    most = call.face.settings.write_wait
+    most = call.gateway.settings.write_wait
     return most if found[1] is None else min(float(found[1]), most)
 
 

@@ -16,10 +16,10 @@ from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.native.owners import AGENT, LIMIT, MOST, metadata_of, page_of, paged, time_of, told, user_of
-from mnemolog.gateway.operations import Operation, Parameter, whole
+from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of, take, take_each
-from mnemolog.gateway.responses import answer, invalid, nothing
-from mnemolog.gateway.writes import write
+from mnemolog.gateway.responses import answer, nothing
+from mnemolog.service.errors import invalid
 
 _NOUN = "conversation"
 TALK = Shape(message.Conversation, {"user": "invoker", "agent": "agent", "name": "group"})
@@ -36,8 +36,8 @@ async def add(call: Call) -> Response:
         raise invalid(detail, "body", "messages")
     talk = take(TALK, {**said, "name": _name(call)})
     parts = take_each(NEW, [_message(one, nth) for nth, one in enumerate(several)], "body", "messages")
-    accepted = await write(call, message.AddMessages(target=talk, parts=parts), _NOUN)
-    queries, tenant = call.face.queries, call.asker.tenant
+    accepted = await call.send(message.AddMessages(target=talk, parts=parts), _NOUN)
+    queries, tenant = call.ports.queries, call.principal.tenant
     rows = [await queries.message(tenant, message.message_of(fact.subject)) for fact in accepted.facts]
     return answer({"items": [message_of(row) for row in rows if row is not None]}, 201)
 
@@ -47,8 +47,8 @@ async def index(call: Call) -> Response:
     asked = parsing.query(call.request)
     limit, after = page_of(asked)
     wanted = Filter(agent=parsing.last(asked, "agent"), invoker=user_of(call, parsing.last(asked, "user"), "query"))
-    found = await call.face.queries.talks(call.asker.tenant, wanted, limit + 1, after)
-    call.used("list", min(len(found), limit), agent=wanted.agent, invoker=wanted.invoker)
+    found = await call.ports.queries.talks(call.principal.tenant, wanted, limit + 1, after)
+    call.record_usage("list", min(len(found), limit), agent=wanted.agent, invoker=wanted.invoker)
     return answer(paged([talk.last for talk in found], limit, [_summary(talk) for talk in found]))
 
 
@@ -64,16 +64,16 @@ async def page(call: Call) -> Response:
     asked = parsing.query(call.request)
     talk = _talk(call, asked)
     wanted = Filter(agent=talk.agent, invoker=talk.invoker, group=talk.group)
-    last = parsing.whole(asked, "last", least=1, most=MOST)
+    last = parsing.parse_int(asked, "last", least=1, most=MOST)
     if last is not None:
         if "after" in asked or "limit" in asked:
             detail = "cannot be given with `after` or `limit`: it is a page of its own"
             raise invalid(detail, "query", "last")
-        limit, rows = last, await call.face.queries.latest_messages(call.asker.tenant, wanted, last)
+        limit, rows = last, await call.ports.queries.latest_messages(call.principal.tenant, wanted, last)
     else:
         limit, after = page_of(asked)
-        rows = await call.face.queries.messages(call.asker.tenant, wanted, 0, limit + 1, after)
-    call.used("list", min(len(rows), limit), agent=talk.agent, invoker=talk.invoker)
+        rows = await call.ports.queries.messages(call.principal.tenant, wanted, 0, limit + 1, after)
+    call.record_usage("list", min(len(rows), limit), agent=talk.agent, invoker=talk.invoker)
     return answer(paged(rows, limit, [message_of(row) for row in rows]))
 
 
@@ -82,8 +82,8 @@ async def delete(call: Call) -> Response:
     talk = _talk(call, parsing.query(call.request))
     wanted = Filter(agent=talk.agent, invoker=talk.invoker, group=talk.group)
     for part in count():
-        await write(call, message.DeleteConversation(target=talk), _NOUN, part=part)
-        if not await call.face.queries.count_messages(call.asker.tenant, wanted):
+        await call.send(message.DeleteConversation(target=talk), _NOUN, part=part)
+        if not await call.ports.queries.count_messages(call.principal.tenant, wanted):
             break
     return nothing()
 
@@ -144,7 +144,7 @@ CONVERSATIONS = (
         parameters=(
             Parameter("user", "whose conversations", _TEXT),
             Parameter("agent", "with which agent", _TEXT),
-            Parameter("limit", "how many at most", whole(1, MOST, LIMIT)),
+            Parameter("limit", "how many at most", int_schema(1, MOST, LIMIT)),
             Parameter("after", "`next` of the previous page", _TEXT),
         ),
         answer="Conversations",
@@ -180,8 +180,8 @@ CONVERSATIONS = (
         effect="read",
         parameters=(
             *_WHOSE,
-            Parameter("last", "only the last messages, at most this many", whole(1, MOST)),
-            Parameter("limit", "how many at most", whole(1, MOST, LIMIT)),
+            Parameter("last", "only the last messages, at most this many", int_schema(1, MOST)),
+            Parameter("limit", "how many at most", int_schema(1, MOST, LIMIT)),
             Parameter("after", "`next` of the previous page", _TEXT),
         ),
         answer="Talk",

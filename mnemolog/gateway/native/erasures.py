@@ -23,15 +23,14 @@ from mnemolog.domain.values.schema import Id, Name
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.gateway import parsing
-from mnemolog.gateway.auth.identity import check, whose
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.datarobot.common import SESSION, listed, paging, readable_space, session_target, space_id
 from mnemolog.gateway.datarobot.sessions import session_of
-from mnemolog.gateway.operations import Operation, Parameter, whole
+from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of, take
-from mnemolog.gateway.responses import HttpReason, Problem, answer, invalid, nothing
+from mnemolog.gateway.responses import Problem, answer, nothing
 from mnemolog.gateway.sap.handlers import RETENTION
-from mnemolog.gateway.writes import write
+from mnemolog.service.errors import Failure, invalid
 
 _MANY = {"memory": "memories", "message": "messages", "session": "sessions", "space": "spaces"}
 _CATEGORIES: tuple[tuple[Category, str], ...] = (("memories", "memory_days"), ("messages", "message_days"))
@@ -52,28 +51,28 @@ ERASURE = Shape(ErasureRequest, {"kind": "kind", "id": "id", "agentID": "agent",
 
 async def preview(call: Call) -> Response:
     """Count what a policy would delete if the sweep ran now. Missing fields keep the current setting."""
-    wanted = take(RETENTION, await parsing.document(call)).model_dump(exclude_unset=True)
-    tenant, now = call.asker.tenant, call.face.clock()
-    known = dict(await call.face.queries.policy(tenant))
+    wanted = take(RETENTION, await parsing.parse_body(call)).model_dump(exclude_unset=True)
+    tenant, now = call.principal.tenant, call.ports.clock()
+    known = dict(await call.ports.queries.policy(tenant))
     counts: dict[str, int | str] = {"asOf": to_text(now)}
     for category, field in _CATEGORIES:
         days = wanted.get(field, known[field])
         cutoff = None if days is None else max(0, now - days * DAY)
-        counts[category] = 0 if cutoff is None else await call.face.queries.older(tenant, category, cutoff)
+        counts[category] = 0 if cutoff is None else await call.ports.queries.older(tenant, category, cutoff)
     days = wanted.get("usage_log_days", known["usage_log_days"])
     counts["usageLogs"] = 0
-    if days is not None and call.face.usage is not None:
+    if days is not None and call.gateway.usage is not None:
         old = UsageWanted(tenant, before=min(max(0, now - days * DAY), ended_before(now)))
-        counts["usageLogs"], _ = await call.face.usage(old, 1)
-    call.used("count", sum(count for count in counts.values() if isinstance(count, int)))
+        counts["usageLogs"], _ = await call.gateway.usage(old, 1)
+    call.record_usage("count", sum(count for count in counts.values() if isinstance(count, int)))
     return answer(counts)
 
 
 async def preview_erasure(call: Call) -> Response:
     """Count what an erasure would delete now, without deleting it."""
     asked = await _named(call)
-    tenant, queries = call.asker.tenant, call.face.queries
-    counts: dict[str, int | str] = {"kind": asked.kind, "asOf": to_text(call.face.clock())}
+    tenant, queries = call.principal.tenant, call.ports.queries
+    counts: dict[str, int | str] = {"kind": asked.kind, "asOf": to_text(call.ports.clock())}
     match asked.kind:
         case "memory" | "message" | "session" | "space" as kind:
             counts[_MANY[kind]] = int(await queries.live(tenant, kind, asked.id or ""))
@@ -83,11 +82,11 @@ async def preview_erasure(call: Call) -> Response:
             counts["messages"] = await queries.count_messages(tenant, wanted)
             counts["spaces"] = await queries.count_spaces(tenant) if kind == "tenant" else 0
             counts["usageLogs"] = 0
-            if call.face.usage is not None:
-                counts["usageLogs"], _ = await call.face.usage(UsageWanted(tenant, asked.agent, asked.invoker), 1)
+            if call.gateway.usage is not None:
+                counts["usageLogs"], _ = await call.gateway.usage(UsageWanted(tenant, asked.agent, asked.invoker), 1)
     found = sum(count for count in counts.values() if isinstance(count, int))
     stream = None if asked.id is None else f"{asked.kind}/{asked.id}"
-    call.used("count", found, agent=asked.agent, invoker=asked.invoker, stream=stream)
+    call.record_usage("count", found, agent=asked.agent, invoker=asked.invoker, stream=stream)
     return answer(counts)
 
 
@@ -98,17 +97,17 @@ async def erase(call: Call) -> Response:
             return await _whole(call)
         case ErasureRequest(kind="owner", agent=str() as agent, invoker=str() as invoker):
             owner = memory.Owner(agent=agent, invoker=invoker)
-            accepted = await write(call, EraseOwner(target=owner), "owner")
+            accepted = await call.send(EraseOwner(target=owner), "owner")
             return answer({"kind": "owner", "id": own_id(accepted.facts[0].stream)}, 202)
         case ErasureRequest(kind=kind, id=named):
             identifier = parsing.known(named or "", kind)
-            await write(call, Erase(target=ThingTarget.model_validate({"kind": kind, "id": identifier})), kind)
+            await call.send(Erase(target=ThingTarget.model_validate({"kind": kind, "id": identifier})), kind)
             return answer({"kind": kind, "id": identifier}, 202)
 
 
 async def _named(call: Call) -> ErasureRequest:
     """Return what to erase. Raises Problem if that is ambiguous, or the caller may not erase it."""
-    asked = take(ERASURE, await parsing.document(call))
+    asked = take(ERASURE, await parsing.parse_body(call))
     has_id, agent, invoker = asked.id is not None, asked.agent is not None, asked.invoker is not None
     if asked.kind == "tenant" and (has_id or agent or invoker):
         message = "all of the tenant has neither an id nor an agentID or invokerID"
@@ -120,11 +119,11 @@ async def _named(call: Call) -> ErasureRequest:
         message = "what is not an owner is named by its id alone"
         raise invalid(message, "body", "id")
     if asked.kind == "tenant":
-        check(call.asker, "eraser")
+        call.principal.require_right("eraser")
         return asked
-    check(call.asker, "person", "program")
+    call.principal.require_right("person", "program")
     if asked.kind == "owner":
-        whose(call.asker, asked.invoker)
+        call.principal.resolve_user(asked.invoker)
     else:
         await call.check_change(asked.kind, asked.id or "")
     return asked
@@ -132,25 +131,25 @@ async def _named(call: Call) -> ErasureRequest:
 
 async def _whole(call: Call) -> Response:
     """Hide all data of the tenant, as far as possible within a request. The answer says whether that was all."""
-    if call.face.whole is None:
-        raise Problem(HttpReason.AWAY, "this server cannot erase a tenant; the command line can")
-    hidden = await call.face.whole(call.asker.tenant, call.asker.actor)
+    if call.ports.erase_tenant is None:
+        raise Problem(Failure.AWAY, "this server cannot erase a tenant; the command line can")
+    hidden = await call.ports.erase_tenant(call.principal.tenant, call.principal.actor)
     counts = {"owners": hidden.owners, "spaces": hidden.spaces, "hiddenBefore": hidden.hidden_before}
-    return answer({"kind": "tenant", "id": call.asker.tenant, **counts, "done": hidden.done}, 202)
+    return answer({"kind": "tenant", "id": call.principal.tenant, **counts, "done": hidden.done}, 202)
 
 
 async def extractions(call: Call) -> Response:
     """List the sessions of a memory space whose memories are due for extraction, the longest due first."""
     page = paging(parsing.query(call.request))
     space = await readable_space(call, space_id(call))
-    rows, total = await call.face.queries.extractions(call.asker.tenant, space["id"], page.offset, page.limit)
-    call.used("list", len(rows), stream=f"space/{space['id']}")
+    rows, total = await call.ports.queries.extractions(call.principal.tenant, space["id"], page.offset, page.limit)
+    call.record_usage("list", len(rows), stream=f"space/{space['id']}")
     return listed([session_of(row) for row in rows], page, total)
 
 
 async def complete(call: Call) -> Response:
     """Record that the memories of a session have been extracted. By default, this hides the session."""
-    await write(call, CompleteExtraction(target=await session_target(call)), SESSION)
+    await call.send(CompleteExtraction(target=await session_target(call)), SESSION)
     return nothing()
 
 
@@ -212,8 +211,8 @@ FORGETTING = (
         effect="read",
         answer="Sessions",
         parameters=(
-            Parameter("offset", "how many to skip", whole(0, default=0)),
-            Parameter("limit", "how many at most", whole(1, 100, 100)),
+            Parameter("offset", "how many to skip", int_schema(0, default=0)),
+            Parameter("limit", "how many at most", int_schema(1, 100, 100)),
         ),
         errors=(404, 422),
     ),

@@ -27,9 +27,7 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json, Name
 from mnemolog.domain.values.times import to_text
 from mnemolog.gateway import parsing
-from mnemolog.gateway.auth.identity import check
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.health import current
 from mnemolog.gateway.native.owners import (
     AGENT,
     LIMIT,
@@ -43,10 +41,10 @@ from mnemolog.gateway.native.owners import (
     told,
     user_of,
 )
-from mnemolog.gateway.operations import Operation, Parameter, whole
+from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of, take, take_both
-from mnemolog.gateway.responses import HttpReason, Problem, answer, invalid, missing, nothing
-from mnemolog.gateway.writes import write
+from mnemolog.gateway.responses import Problem, answer, nothing
+from mnemolog.service.errors import Failure, invalid, missing
 
 
 class MemorySearch(BaseModel):
@@ -81,7 +79,7 @@ SEARCH = Shape(MemorySearch, {name: name for name in MemorySearch.model_fields})
 
 async def add(call: Call) -> Response:
     """Add a memory, or replace the one with the same key."""
-    accepted = await write(call, adding(await told(call, [*KEYED.names, *NEW.names]), "body"), NOUN)
+    accepted = await call.send(adding(await told(call, [*KEYED.names, *NEW.names]), "body"), NOUN)
     landed = accepted.facts[0]
     return answer(await current_entry(call, landed.subject), 200 if landed.version else 201)
 
@@ -106,7 +104,7 @@ async def current_entry(call: Call, identifier: str) -> dict[str, Any]:
 async def read(call: Call) -> Response:
     """Show a memory."""
     row = await _row(call, _id(call))
-    call.used("read", 1, agent=row["agent"], invoker=row["invoker"])
+    call.record_usage("read", 1, agent=row["agent"], invoker=row["invoker"])
     return answer(entry_of(row))
 
 
@@ -115,19 +113,19 @@ async def change(call: Call) -> Response:
     said = await told(call, [*CHANGE.names, *_SEEN])
     said["memory"] = (await _row(call, _id(call)))["id"]
     target, new = take_both(TARGET, CHANGE, said)
-    await write(call, memory.UpdateMemory(target=target, parts=(new,)), NOUN)
+    await call.send(memory.UpdateMemory(target=target, parts=(new,)), NOUN)
     return answer(await current_entry(call, target.memory))
 
 
 async def delete(call: Call) -> Response:
     """Erase a memory."""
     identifier = _id(call)
-    row = await call.face.queries.memory(call.asker.tenant, identifier)
+    row = await call.ports.queries.memory(call.principal.tenant, identifier)
     if row is not None:  # if it is gone, the command answers, so that repeats get the same answer
-        check(call.asker, user=row["invoker"], noun=NOUN)
-    elif call.asker.user is not None:
+        call.principal.require_access(row["invoker"], NOUN)
+    elif call.principal.user is not None:
         raise missing(NOUN)
-    await write(call, memory.DeleteMemory(target=memory.MemoryTarget(memory=identifier)), NOUN)
+    await call.send(memory.DeleteMemory(target=memory.MemoryTarget(memory=identifier)), NOUN)
     return nothing()
 
 
@@ -136,7 +134,7 @@ async def page(call: Call) -> Response:
     asked = parsing.query(call.request)
     limit, after = page_of(asked)
     user = parsing.last(asked, "user")
-    if user is not None or call.asker.user is not None:
+    if user is not None or call.principal.user is not None:
         user = user_of(call, user, "query")
     where = parsing.last(asked, "where")
     wanted = Filter(
@@ -145,8 +143,8 @@ async def page(call: Call) -> Response:
         key=parsing.last(asked, "key"),
         where=None if where is None else condition(_json(where), "query"),
     )
-    rows = await call.face.queries.memories(call.asker.tenant, wanted, 0, limit + 1, after)
-    call.used("list", min(len(rows), limit), agent=wanted.agent, invoker=wanted.invoker)
+    rows = await call.ports.queries.memories(call.principal.tenant, wanted, 0, limit + 1, after)
+    call.record_usage("list", min(len(rows), limit), agent=wanted.agent, invoker=wanted.invoker)
     return answer(paged(rows, limit, [entry_of(row) for row in rows]))
 
 
@@ -161,11 +159,11 @@ def _json(text: str) -> object:
 async def search(call: Call) -> Response:
     """Search the memories that an agent keeps about a user, best first."""
     asked = take(SEARCH, await told(call, list(SEARCH.names)))
-    scope = Scope(call.asker.tenant, asked.agent, asked.user)
+    scope = Scope(call.principal.tenant, asked.agent, asked.user)
     if asked.as_of is not None:
         return await _past(call, scope, asked, asked.as_of)
     found = await _found(call, scope, asked)
-    call.used("search", len(found.hits), agent=asked.agent, invoker=asked.user, query=asked.query)
+    call.record_usage("search", len(found.hits), agent=asked.agent, invoker=asked.user, query=asked.query)
     hits = [{**entry_of(hit.memory), "score": hit.score, "similarity": hit.similarity} for hit in found.hits]
     return answer({"items": hits, "missing": found.waiting})
 
@@ -180,17 +178,17 @@ async def _found(call: Call, scope: Scope, asked: MemorySearch) -> SearchAnswer:
         asked.query, asked.mode, where, asked.threshold, asked.limit, strict=asked.strict is not False
     )
     try:
-        return await call.face.search.find(scope, question)
+        return await call.ports.search.find(scope, question)
     except (Unavailable, TimeoutError):
-        reasons = await current(call.face.ready)
+        reasons = await call.ports.ready()
     if asked.strict is None and "search" not in reasons:
-        return await call.face.search.find(scope, replace(question, strict=False))
+        return await call.ports.search.find(scope, replace(question, strict=False))
     detail = "the search index has not come to the last change of these memories yet"
     detail = reasons.get("search", detail)
     if detail.startswith(NOT_LOADED):  # clients that wait for a while need not begin to
-        raise Problem(HttpReason.AWAY, detail, headers={"retry-after": "3600"})
+        raise Problem(Failure.AWAY, detail, headers={"retry-after": "3600"})
     detail += "; search again shortly, or for words only"
-    raise Problem(HttpReason.AWAY, detail, headers={"retry-after": "1"})
+    raise Problem(Failure.AWAY, detail, headers={"retry-after": "1"})
 
 
 async def _past(call: Call, scope: Scope, asked: MemorySearch, as_of: str) -> Response:
@@ -198,13 +196,11 @@ async def _past(call: Call, scope: Scope, asked: MemorySearch, as_of: str) -> Re
     if asked.where is not None or asked.mode == "words":
         message = "is a search by meaning in all memories of that time: leave out `where` and `mode`"
         raise invalid(message, "body", "as_of")
-    if call.face.audits is None:
-        raise Problem(HttpReason.AWAY, "this server answers nothing about the past")
     try:
-        found = await call.face.audits.search(scope, asked.query, asked.threshold or 0.0, asked.limit, as_of)
+        found = await call.ports.audits.search(scope, asked.query, asked.threshold or 0.0, asked.limit, as_of)
     except NotAsked as error:
         raise Problem(Reason.INVALID, str(error).replace("asOf", "as_of")) from None
-    call.used("audit", len(found["value"]), agent=asked.agent, invoker=asked.user, query=asked.query)
+    call.record_usage("audit", len(found["value"]), agent=asked.agent, invoker=asked.user, query=asked.query)
     return answer({"items": [_then(row) for row in found["value"]], "missing": 0})
 
 
@@ -218,10 +214,8 @@ def _then(row: dict[str, Any]) -> dict[str, Any]:
 async def history(call: Call) -> Response:
     """Return all versions of a memory, oldest first: time, author and text."""
     row = await _row(call, _id(call))
-    if call.face.audits is None:
-        raise Problem(HttpReason.AWAY, "this server answers nothing about the past")
-    found = await call.face.audits.history(AuditQuestion(call.asker.tenant, stream=row["id"]))
-    call.used("audit", len(found["entries"]), agent=row["agent"], invoker=row["invoker"], stream=row["id"])
+    found = await call.ports.audits.history(AuditQuestion(call.principal.tenant, stream=row["id"]))
+    call.record_usage("audit", len(found["entries"]), agent=row["agent"], invoker=row["invoker"], stream=row["id"])
     text, items = "", []
     for one in found["entries"]:
         changes = [{**change, "field": _said(change["field"])} for change in one["changes"]]
@@ -260,10 +254,10 @@ def _id(call: Call) -> str:
 
 
 async def _row(call: Call, identifier: str) -> MemoryRow:
-    row = await call.face.queries.memory(call.asker.tenant, identifier)
+    row = await call.ports.queries.memory(call.principal.tenant, identifier)
     if row is None:
         raise missing(NOUN)
-    check(call.asker, user=row["invoker"], noun=NOUN)
+    call.principal.require_access(row["invoker"], NOUN)
     return row
 
 
@@ -309,7 +303,7 @@ MEMORIES = (
             Parameter("agent", "kept by which agent", _TEXT),
             Parameter("key", "the caller's own name for it", _TEXT),
             Parameter("where", 'what the metadata must say, in JSON: `{"topic": "ui"}`', _TEXT),
-            Parameter("limit", "how many at most", whole(1, MOST, LIMIT)),
+            Parameter("limit", "how many at most", int_schema(1, MOST, LIMIT)),
             Parameter("after", "`next` of the previous page", _TEXT),
         ),
         answer="Entries",

@@ -16,18 +16,18 @@ from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.domain.values.schema import Command
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.native.memories import KEYED, NEW, NOUN, adding, current_entry
+from mnemolog.gateway.native.memories import KEYED, NEW, adding, current_entry
 from mnemolog.gateway.native.owners import body_of, with_owner
 from mnemolog.gateway.operations import Operation
-from mnemolog.gateway.responses import answer, described, invalid
-from mnemolog.gateway.writes import write_each
+from mnemolog.gateway.responses import answer, described
+from mnemolog.service.errors import invalid, refused
 
 _FIELDS = (*KEYED.names, *NEW.names)
 
 
 async def add(call: Call) -> Response:
     """Add memories. Those that are refused are null in `items`, and `problems` says why."""
-    said = await parsing.document(call)
+    said = await parsing.parse_body(call)
     several = said.get("memories")
     if set(said) != {"memories"} or not isinstance(several, list) or not 1 <= len(several) <= BATCH_LIMIT:
         message = f"must be the only field: a list of 1 to {BATCH_LIMIT} memories"
@@ -35,12 +35,12 @@ async def add(call: Call) -> Response:
     commands = [_command(call, one, "body", "memories", nth) for nth, one in enumerate(several)]
     items: list[dict[str, Any] | None] = []
     problems = []
-    for nth, outcome in enumerate(await write_each(call, commands, NOUN)):
+    for nth, outcome in enumerate(await call.ports.bus.send_many(call.context, commands)):
         if isinstance(outcome, Accepted):
             items.append(await current_entry(call, outcome.facts[0].subject))
         else:
             items.append(None)
-            problems.append({"index": nth, **described(outcome, call.request.scope["path"])})
+            problems.append({"index": nth, **described(refused(outcome), call.request.scope["path"])})
     return answer({"items": items, "problems": problems})
 
 

@@ -13,9 +13,8 @@ from mnemolog.domain.values.ids import parse_id
 from mnemolog.domain.values.schema import NAME_LIMIT
 from mnemolog.domain.values.times import to_text
 from mnemolog.gateway import parsing
-from mnemolog.gateway.auth.identity import whose
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.responses import invalid
+from mnemolog.service.errors import invalid
 
 AGENT = "assistant"
 """The default agent."""
@@ -25,7 +24,7 @@ _CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")
 
 async def told(call: Call, names: Sequence[str]) -> dict[str, Any]:
     """Return the JSON object in the body, with defaults for agent and user. Raises Problem for an unknown field."""
-    return with_owner(call, await parsing.document(call), names, "body")
+    return with_owner(call, await parsing.parse_body(call), names, "body")
 
 
 def with_owner(call: Call, found: dict[str, Any], names: Sequence[str], *at: str | int) -> dict[str, Any]:
@@ -57,7 +56,7 @@ def user_of(call: Call, given: object, *at: str | int) -> str:
     if given is not None and not (isinstance(given, str) and given.strip() and len(given) <= NAME_LIMIT):
         message = f"must be a text of 1 to {NAME_LIMIT} characters that is not blank"
         raise invalid(message, *at, "user")
-    found = whose(call.asker, given)
+    found = call.principal.resolve_user(given)
     if found is None:
         message = "say whose it is; only a credential that belongs to one user may leave it out"
         raise invalid(message, *at, "user", kind="missing")
@@ -76,7 +75,7 @@ def condition(where: object, place: str) -> Condition | None:
 
 def page_of(asked: dict[str, list[str]]) -> tuple[int, PageEnd | None]:
     """Return how many entries to return, and the entry after which to start. Raises Problem."""
-    limit = parsing.whole(asked, "limit", least=1, most=MOST) or LIMIT
+    limit = parsing.parse_int(asked, "limit", least=1, most=MOST) or LIMIT
     text = parsing.last(asked, "after")
     if text is None:
         return limit, None

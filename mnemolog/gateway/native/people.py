@@ -15,11 +15,11 @@ from mnemolog.domain.ports.people import KnownPerson, People
 from mnemolog.domain.values.outcomes import Rejected
 from mnemolog.domain.values.times import to_text
 from mnemolog.gateway import parsing
-from mnemolog.gateway.auth.identity import check
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.operations import Operation, Parameter, whole
+from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of, take
-from mnemolog.gateway.responses import HttpReason, Problem, answer, missing, nothing, refused
+from mnemolog.gateway.responses import Problem, answer, nothing
+from mnemolog.service.errors import Failure, missing, refused
 
 LIMIT = 100
 MOST = 1_000
@@ -40,13 +40,13 @@ async def show_people(call: Call) -> Response:
     """List the users about whom there is data, by name."""
     people = _people(call)
     asked = parsing.query(call.request)
-    limit = parsing.whole(asked, "limit", least=1, most=MOST) or LIMIT
+    limit = parsing.parse_int(asked, "limit", least=1, most=MOST) or LIMIT
     after = parsing.last(asked, "after") or ""
-    if call.asker.user is not None:
-        himself = await people.person(call.asker.tenant, call.asker.user)
+    if call.principal.user is not None:
+        himself = await people.person(call.principal.tenant, call.principal.user)
         return answer({"items": [himself.counted()._asdict()] if himself.known else [], "next": None})
-    found = list(await people.people(call.asker.tenant, after, limit + 1))
-    call.used("list", min(limit, len(found)))
+    found = list(await people.people(call.principal.tenant, after, limit + 1))
+    call.record_usage("list", min(limit, len(found)))
     following = found[limit - 1].user if len(found) > limit else None
     return answer({"items": [one._asdict() for one in found[:limit]], "next": following})
 
@@ -59,7 +59,7 @@ async def show_person(call: Call) -> Response:
 async def erase_person(call: Call) -> Response:
     """Hide all data about a person at once, and erase it."""
     user = (await _known(call)).user
-    erased = await _people(call).erase(call.asker.tenant, call.asker.actor, user)
+    erased = await _people(call).erase(call.principal.tenant, call.principal.actor, user)
     if isinstance(erased, Rejected):
         raise refused(erased)
     counts = erased._asdict()
@@ -69,9 +69,8 @@ async def erase_person(call: Call) -> Response:
 async def copy_person(call: Call) -> Response:
     """Return a copy of all data about a person, for that person: as JSON, or as text if the client prefers it."""
     person = await _known(call)
-    copy = await _people(call).copy(call.asker.tenant, person.user)
-    if call.face.audits is not None:
-        copy = completed(copy, await call.face.audits.earlier(call.asker.tenant, changeable(copy)))
+    copy = await _people(call).copy(call.principal.tenant, person.user)
+    copy = completed(copy, await call.ports.audits.earlier(call.principal.tenant, changeable(copy)))
     if call.request.headers.get("accept", "").startswith("text/plain"):
         return PlainTextResponse(page(copy))
     return answer(copy)
@@ -79,21 +78,21 @@ async def copy_person(call: Call) -> Response:
 
 async def hold_person(call: Call) -> Response:
     """Protect all data about a person from deletion. Who may not see the data is told about the hold only."""
-    asked = take(HOLD, await parsing.document(call))
-    people, asker = _people(call), call.asker
+    asked = take(HOLD, await parsing.parse_body(call))
+    people, principal = _people(call), call.principal
     user: str = call.request.path_params["user"]
-    if asker.user not in {None, user} or not (await people.person(asker.tenant, user)).known:
+    if principal.user not in {None, user} or not (await people.person(principal.tenant, user)).known:
         raise missing(_PERSON)
-    await people.hold(asker.tenant, asker.actor, user, asked.reason)
-    held = _plain(await people.person(asker.tenant, user))
-    return answer(held if asker.sees(user) else {"user": user, "hold": held["hold"]})
+    await people.hold(principal.tenant, principal.actor, user, asked.reason)
+    held = _plain(await people.person(principal.tenant, user))
+    return answer(held if principal.sees(user) else {"user": user, "hold": held["hold"]})
 
 
 async def release_person(call: Call) -> Response:
     """End the hold on a person."""
     user: str = call.request.path_params["user"]
-    if call.asker.user not in {None, user} or not await _people(call).release(
-        call.asker.tenant, call.asker.actor, user
+    if call.principal.user not in {None, user} or not await _people(call).release(
+        call.principal.tenant, call.principal.actor, user
     ):
         raise missing(_HOLD)
     return nothing()
@@ -102,18 +101,18 @@ async def release_person(call: Call) -> Response:
 async def _known(call: Call) -> KnownPerson:
     """Return the person in the path. Raises Problem if there is no data, or the caller may not see it."""
     user: str = call.request.path_params["user"]
-    check(call.asker, user=user, noun=_PERSON)
-    found = await _people(call).person(call.asker.tenant, user)
+    call.principal.require_access(user, _PERSON)
+    found = await _people(call).person(call.principal.tenant, user)
     if not found.known:
         raise missing(_PERSON)
-    call.used("read", 1, invoker=user)
+    call.record_usage("read", 1, invoker=user)
     return found
 
 
 def _people(call: Call) -> People:
-    if call.face.people is None:
-        raise Problem(HttpReason.AWAY, "this server cannot tell its people")
-    return call.face.people
+    if call.ports.people is None:
+        raise Problem(Failure.AWAY, "this server cannot tell its people")
+    return call.ports.people
 
 
 def _plain(person: KnownPerson) -> dict[str, Any]:
@@ -144,7 +143,7 @@ PEOPLE = (
         answer="People",
         parameters=(
             Parameter("after", "the `next` of the previous page", {"type": "string"}),
-            Parameter("limit", "how many at most", whole(1, MOST, LIMIT)),
+            Parameter("limit", "how many at most", int_schema(1, MOST, LIMIT)),
         ),
         errors=(400,),
     ),

@@ -17,7 +17,8 @@ from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.operations import Operation
 from mnemolog.gateway.parsing import Shape, schema_of, take
-from mnemolog.gateway.responses import HttpReason, Problem, answer
+from mnemolog.gateway.responses import Problem, answer
+from mnemolog.service.errors import Failure
 
 _MAX_BODY = 64 << 10  # the caller is not authenticated yet
 _NOT_HERE = "this server grants no keys: its settings name no authority (MNEMOLOG_AUTHORITY_KEY)"
@@ -39,19 +40,19 @@ RENEWAL = Shape(RenewalRequest, {"tenant": "tenant", "time": "time", "signature"
 
 async def renew(call: Call) -> Response:
     """Return the next grant of a key to its holder."""
-    if call.face.grants is None:
+    if call.gateway.grants is None:
         raise Problem(Reason.NOT_FOUND, _NOT_HERE)
-    asked = take(RENEWAL, await parsing.document(call, _MAX_BODY))
+    asked = take(RENEWAL, await parsing.parse_body(call, _MAX_BODY))
     at = instant(asked.time)
-    if at is None or abs(at - call.face.clock()) > AHEAD:
-        raise Problem(HttpReason.UNAUTHENTICATED, _NOT_NOW)
+    if at is None or abs(at - call.ports.clock()) > AHEAD:
+        raise Problem(Failure.UNAUTHENTICATED, _NOT_NOW)
     identifier: str = call.request.path_params["key"]
-    for row in await call.face.queries.keys(identifier):
+    for row in await call.ports.queries.keys(identifier):
         message = renewal_message(asked.tenant, identifier, asked.time)
         if row["tenant"] == asked.tenant and verified(row["public_key"], message, asked.signature):
-            grant, ends = call.face.grants(row["tenant"], row["actor"], row["id"], row["public_key"])
+            grant, ends = call.gateway.grants(row["tenant"], row["actor"], row["id"], row["public_key"])
             return answer({"grant": grant, "ends": ends}, headers={"cache-control": "no-store"})
-    raise Problem(HttpReason.UNAUTHENTICATED, _NOT_SIGNED)
+    raise Problem(Failure.UNAUTHENTICATED, _NOT_SIGNED)
 
 
 GRANTING = (

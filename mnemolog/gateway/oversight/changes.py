@@ -24,8 +24,9 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.operations import Operation, Parameter, whole
-from mnemolog.gateway.responses import HttpReason, Problem, answer, invalid
+from mnemolog.gateway.operations import Operation, Parameter, int_schema
+from mnemolog.gateway.responses import Problem, answer
+from mnemolog.service.errors import Failure, invalid
 
 logger = logging.getLogger("mnemolog.gateway")
 LIMIT, MOST = 100, 1_000
@@ -38,13 +39,13 @@ _LONGEST = 200
 
 async def show_changes(call: Call) -> Response:
     """Return the newest changes, or those before or after a cursor, or stream them live."""
-    changes = call.face.changes
+    changes = call.gateway.changes
     if changes is None:
-        raise Problem(HttpReason.AWAY, "this server cannot tell its changes")
+        raise Problem(Failure.AWAY, "this server cannot tell its changes")
     asked = parsing.query(call.request)
-    wanted = ChangesWanted(call.asker.tenant, _kinds(asked), _text(asked))
+    wanted = ChangesWanted(call.principal.tenant, _kinds(asked), _text(asked))
     before, after = parsing.last(asked, "before"), parsing.last(asked, "after")
-    limit = parsing.whole(asked, "limit", least=1, most=MOST) or LIMIT
+    limit = parsing.parse_int(asked, "limit", least=1, most=MOST) or LIMIT
     if before is not None and after is not None:
         message = "name a place to go back from, or one to go on from, not both"
         raise invalid(message, "query", "before")
@@ -52,14 +53,14 @@ async def show_changes(call: Call) -> Response:
         if EVENTS in call.request.headers.get("accept", ""):
             following = changes.follow(wanted, call.request.headers.get("last-event-id") or after, live=True)
             first = await anext(following)  # refuses an invalid cursor before anything is sent
-            call.used("audit", int(first.entry is not None))
+            call.record_usage("audit", int(first.entry is not None))
             return StreamingResponse(_events(following, first), media_type=EVENTS, headers={"x-accel-buffering": "no"})
         if after is not None:
             return answer(await _since(call, changes, wanted, after, limit))
         page = await changes.page(wanted, before, limit)
     except NotAsked as error:
         raise Problem(Reason.INVALID, str(error)) from None
-    call.used("audit", len(page.entries))
+    call.record_usage("audit", len(page.entries))
     return answer({"entries": page.entries, "next": page.before, "latest": page.after})
 
 
@@ -73,7 +74,7 @@ async def _since(call: Call, changes: Changes, wanted: ChangesWanted, after: str
                 entries.append(told.entry)
             if len(entries) == limit:
                 break
-    call.used("audit", len(entries))
+    call.record_usage("audit", len(entries))
     return {"entries": entries, "next": None, "latest": after}
 
 
@@ -135,7 +136,9 @@ CHANGES = (
             Parameter("after", "a `latest`, or the id of an event: what came since, oldest first", _WORDS),
             Parameter("what", "only these kinds, separated by commas, as entries name them", _WORDS),
             Parameter("find", "only with this in a text or name, in any case", {**_WORDS, "maxLength": _LONGEST}),
-            Parameter("limit", "how many at most; a page may have fewer and still a `next`", whole(1, MOST, LIMIT)),
+            Parameter(
+                "limit", "how many at most; a page may have fewer and still a `next`", int_schema(1, MOST, LIMIT)
+            ),
             Parameter("Last-Event-ID", "of a live feed: goes on behind this event", _WORDS, "header"),
         ),
         errors=(400, 403),

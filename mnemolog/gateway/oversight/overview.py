@@ -16,9 +16,10 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.health import current, integrity
-from mnemolog.gateway.operations import Operation, Parameter, whole
-from mnemolog.gateway.responses import HttpReason, Problem, answer, missing
+from mnemolog.gateway.health import integrity
+from mnemolog.gateway.operations import Operation, Parameter, int_schema
+from mnemolog.gateway.responses import Problem, answer
+from mnemolog.service.errors import Failure, missing
 
 LIMIT, MOST = 100, 1_000
 _ERASURE = "erasure"
@@ -27,9 +28,9 @@ _WELL, _WATCH, _BROKEN = "well", "watch", "broken"
 
 async def show_overview(call: Call) -> Response:
     """Return the server's state, the amount of the tenant's data, and what the next sweep will delete."""
-    oversight, tenant, queries = _oversight(call), call.asker.tenant, call.face.queries
-    reasons = await current(call.face.ready)
-    behind = call.face.search.behind()
+    oversight, tenant, queries = _oversight(call), call.principal.tenant, call.ports.queries
+    reasons = await call.ports.ready()
+    behind = call.ports.search.behind()
     checks = [
         _check("log", reasons.get("log"), "writes and reads are answered"),
         _check("search", reasons.get("search"), "searches are answered", behind),
@@ -46,53 +47,53 @@ async def show_overview(call: Call) -> Response:
             "spaces": await queries.count_spaces(tenant),
         }
     worst = max((one["status"] for one in checks), key=(_WELL, _WATCH, _BROKEN).index)
-    call.used("count", sum(counts.values()))
+    call.record_usage("count", sum(counts.values()))
     return answer({"status": worst, "checks": checks, "counts": counts, "nextSweep": await oversight.sweep(tenant)})
 
 
 async def show_erasures(call: Call) -> Response:
     """List the data that waits for erasure, and the erasures of people."""
     asked = parsing.query(call.request)
-    limit = parsing.whole(asked, "limit", least=1, most=MOST) or LIMIT
+    limit = parsing.parse_int(asked, "limit", least=1, most=MOST) or LIMIT
     before = parsing.last(asked, "before")
-    oversight, tenant = _oversight(call), call.asker.tenant
+    oversight, tenant = _oversight(call), call.principal.tenant
     try:
         page = await oversight.erasures(tenant, before, limit)
     except NotAsked as error:
         raise Problem(Reason.INVALID, str(error)) from None
     waiting = await oversight.waiting(tenant) if before is None else []
-    call.used("audit", len(page.items))
+    call.record_usage("audit", len(page.items))
     return answer({"waiting": waiting, "items": page.items, "next": page.before})
 
 
 async def show_erasure(call: Call) -> Response:
     """Return the progress of an erasure."""
-    return _about_erasure(call, await _oversight(call).erasure(call.asker.tenant, call.request.path_params["id"]))
+    return _about_erasure(call, await _oversight(call).erasure(call.principal.tenant, call.request.path_params["id"]))
 
 
 async def show_receipt(call: Call) -> Response:
     """Return the signed proof of an erasure."""
-    return _about_erasure(call, await _oversight(call).receipt(call.asker.tenant, call.request.path_params["id"]))
+    return _about_erasure(call, await _oversight(call).receipt(call.principal.tenant, call.request.path_params["id"]))
 
 
 def _about_erasure(call: Call, found: Json | None) -> Response:
     if found is None:
         raise missing(_ERASURE)
-    call.used("audit", 1)
+    call.record_usage("audit", 1)
     return answer(found)
 
 
 async def show_principals(call: Call) -> Response:
     """List the credentials, with the actor names that they have in histories."""
-    found = await _oversight(call).principals(call.asker.tenant)
-    call.used("audit", len(found))
+    found = await _oversight(call).principals(call.principal.tenant)
+    call.record_usage("audit", len(found))
     return answer({"items": found})
 
 
 def _oversight(call: Call) -> Oversight:
-    if call.face.oversight is None:
-        raise Problem(HttpReason.AWAY, "this server cannot tell this")
-    return call.face.oversight
+    if call.gateway.oversight is None:
+        raise Problem(Failure.AWAY, "this server cannot tell this")
+    return call.gateway.oversight
 
 
 def _check(name: str, wrong: str | None, well: str, late: str = "") -> Json:
@@ -134,7 +135,9 @@ OVERVIEW = (
         answer="Erasures",
         parameters=(
             Parameter("before", "the `next` of the previous page", {"type": "string"}),
-            Parameter("limit", "how many at most; a page may have fewer and still a `next`", whole(1, MOST, LIMIT)),
+            Parameter(
+                "limit", "how many at most; a page may have fewer and still a `next`", int_schema(1, MOST, LIMIT)
+            ),
         ),
         errors=(400, 403),
     ),

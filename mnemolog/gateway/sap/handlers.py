@@ -23,12 +23,11 @@ from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.domain.values.schema import Name
 from mnemolog.domain.values.times import to_text
 from mnemolog.gateway import parsing
-from mnemolog.gateway.auth.identity import check, whose
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.parsing import Shape, take, take_both
-from mnemolog.gateway.responses import HttpReason, Problem, answer, missing, nothing
+from mnemolog.gateway.responses import Problem, answer, nothing
 from mnemolog.gateway.sap.odata import MEMORY_FIELDS, MESSAGE_FIELDS, parse_listing
-from mnemolog.gateway.writes import write
+from mnemolog.service.errors import Failure, missing
 
 
 class SearchRequest(BaseModel):
@@ -62,25 +61,25 @@ RETENTION = Shape(
 
 async def create_memory(call: Call) -> Response:
     """Add a memory."""
-    owner, new = take_both(OWNER, NEW_MEMORY, await parsing.document(call))
-    whose(call.asker, owner.invoker)
-    accepted = await write(call, memory.AddMemory(target=owner, parts=(new,)), _MEMORY)
+    owner, new = take_both(OWNER, NEW_MEMORY, await parsing.parse_body(call))
+    call.principal.resolve_user(owner.invoker)
+    accepted = await call.send(memory.AddMemory(target=owner, parts=(new,)), _MEMORY)
     return answer(await _memory(call, accepted.facts[0].subject), 201)
 
 
 async def read_memory(call: Call) -> Response:
     """Show a memory."""
     found = await _memory(call, _id(call, _MEMORY))
-    call.used("read", 1, agent=found["agentID"], invoker=found["invokerID"])
+    call.record_usage("read", 1, agent=found["agentID"], invoker=found["invokerID"])
     return answer(found)
 
 
 async def update_memory(call: Call) -> Response:
     """Replace a memory's text or metadata. It must exist."""
     target = memory.MemoryTarget(memory=_id(call, _MEMORY))
-    change = take(MEMORY_CHANGE, await parsing.document(call))
+    change = take(MEMORY_CHANGE, await parsing.parse_body(call))
     await call.check_change(_MEMORY, target.memory)
-    await write(call, memory.UpdateMemory(target=target, parts=(change,)), _MEMORY)
+    await call.send(memory.UpdateMemory(target=target, parts=(change,)), _MEMORY)
     return answer(await _memory(call, target.memory))
 
 
@@ -88,30 +87,30 @@ async def delete_memory(call: Call) -> Response:
     """Erase a memory."""
     target = memory.MemoryTarget(memory=_id(call, _MEMORY))
     await call.check_change(_MEMORY, target.memory)
-    await write(call, memory.DeleteMemory(target=target), _MEMORY)
+    await call.send(memory.DeleteMemory(target=target), _MEMORY)
     return nothing()
 
 
 async def list_memories(call: Call) -> Response:
     """List memories by time of creation."""
-    queries = call.face.queries
+    queries = call.ports.queries
     return await _listed(call, MEMORY_FIELDS, queries.memories, queries.count_memories, memory_of)
 
 
 async def search_memories(call: Call) -> Response:
     """Search by meaning within the memories of one agent and invoker."""
-    asked = take(SEARCH, await parsing.document(call))
-    if not call.asker.sees(asked.invoker):
+    asked = take(SEARCH, await parsing.parse_body(call))
+    if not call.principal.sees(asked.invoker):
         return answer({"value": []})  # the same answer as for a user without memories
-    scope = Scope(call.asker.tenant, asked.agent, asked.invoker)
+    scope = Scope(call.principal.tenant, asked.agent, asked.invoker)
     try:
-        found = await call.face.search.search(scope, asked.query, asked.threshold, asked.top)
+        found = await call.ports.search.search(scope, asked.query, asked.threshold, asked.top)
     except Unready as error:
-        raise Problem(HttpReason.AWAY, f"search is not ready, see /health/ready: {error}") from None
+        raise Problem(Failure.AWAY, f"search is not ready, see /health/ready: {error}") from None
     except Unavailable:
         detail = "the search index is away or has not come to the last change of this scope; search again shortly"
-        raise Problem(HttpReason.AWAY, detail) from None
-    call.used("search", len(found), agent=asked.agent, invoker=asked.invoker, query=asked.query)
+        raise Problem(Failure.AWAY, detail) from None
+    call.record_usage("search", len(found), agent=asked.agent, invoker=asked.invoker, query=asked.query)
     return answer({"value": [{**memory_of(hit.memory), "similarity": hit.similarity} for hit in found]})
 
 
@@ -120,16 +119,16 @@ async def search_memories(call: Call) -> Response:
 
 async def create_message(call: Call) -> Response:
     """Add a message to its conversation."""
-    conversation, new = take_both(CONVERSATION, NEW_MESSAGE, await parsing.document(call))
-    whose(call.asker, conversation.invoker)
-    accepted = await write(call, message.AddMessage(target=conversation, parts=(new,)), _MESSAGE)
+    conversation, new = take_both(CONVERSATION, NEW_MESSAGE, await parsing.parse_body(call))
+    call.principal.resolve_user(conversation.invoker)
+    accepted = await call.send(message.AddMessage(target=conversation, parts=(new,)), _MESSAGE)
     return answer(await _message(call, message.message_of(accepted.facts[0].subject)), 201)
 
 
 async def read_message(call: Call) -> Response:
     """Show a message."""
     found = await _message(call, _id(call, _MESSAGE))
-    call.used("read", 1, agent=found["agentID"], invoker=found["invokerID"])
+    call.record_usage("read", 1, agent=found["agentID"], invoker=found["invokerID"])
     return answer(found)
 
 
@@ -137,13 +136,13 @@ async def delete_message(call: Call) -> Response:
     """Erase a message."""
     target = message.MessageTarget(message=_id(call, _MESSAGE))
     await call.check_change(_MESSAGE, target.message)
-    await write(call, message.DeleteMessage(target=target), _MESSAGE)
+    await call.send(message.DeleteMessage(target=target), _MESSAGE)
     return nothing()
 
 
 async def list_messages(call: Call) -> Response:
     """List messages by time of creation."""
-    queries = call.face.queries
+    queries = call.ports.queries
     return await _listed(call, MESSAGE_FIELDS, queries.messages, queries.count_messages, message_of)
 
 
@@ -157,8 +156,8 @@ async def read_retention(call: Call) -> Response:
 
 async def update_retention(call: Call) -> Response:
     """Change the tenant's retention policy."""
-    change = take(RETENTION, await parsing.document(call))
-    await write(call, policy.SetRetention(target=policy.Tenant(), parts=(change,)), "policy")
+    change = take(RETENTION, await parsing.parse_body(call))
+    await call.send(policy.SetRetention(target=policy.Tenant(), parts=(change,)), "policy")
     return answer(await _retention(call))
 
 
@@ -205,7 +204,7 @@ async def _listed(
 ) -> Response:
     """Answer a list, or a count if `$top=0`, and record it as such. If the filter matches nothing, nothing is read."""
     wanted, skip, top, count = parse_listing(parsing.query(call.request), fields)
-    tenant, user = call.asker.tenant, call.asker.user
+    tenant, user = call.principal.tenant, call.principal.user
     if wanted is not None and user is not None:
         wanted = replace(wanted, invoker=user) if wanted.invoker in {None, user} else None
     rows = await listed(tenant, wanted, skip, top) if wanted and top != 0 else []
@@ -217,7 +216,7 @@ async def _listed(
     if wanted is not None:
         only = total if top == 0 else None
         found = len(rows) if only is None else only
-        call.used("list" if only is None else "count", found, agent=wanted.agent, invoker=wanted.invoker)
+        call.record_usage("list" if only is None else "count", found, agent=wanted.agent, invoker=wanted.invoker)
     items = [shown(row) for row in rows]
     return answer({"value": items} if total is None else {"@odata.count": total, "value": items})
 
@@ -229,23 +228,23 @@ def _id(call: Call, noun: str) -> str:
 
 
 async def _memory(call: Call, identifier: str) -> dict[str, Any]:
-    row = await call.face.queries.memory(call.asker.tenant, identifier)
+    row = await call.ports.queries.memory(call.principal.tenant, identifier)
     if row is None:
         raise missing(_MEMORY)
-    check(call.asker, user=row["invoker"], noun=_MEMORY)
+    call.principal.require_access(row["invoker"], _MEMORY)
     return memory_of(row)
 
 
 async def _message(call: Call, identifier: str) -> dict[str, Any]:
-    row = await call.face.queries.message(call.asker.tenant, identifier)
+    row = await call.ports.queries.message(call.principal.tenant, identifier)
     if row is None:
         raise missing(_MESSAGE)
-    check(call.asker, user=row["invoker"], noun=_MESSAGE)
+    call.principal.require_access(row["invoker"], _MESSAGE)
     return message_of(row)
 
 
 async def _retention(call: Call) -> dict[str, Any]:
-    row = await call.face.queries.policy(call.asker.tenant)
+    row = await call.ports.queries.policy(call.principal.tenant)
     times = {"createTimestamp": row["created"], "updateTimestamp": row["updated"]}
     return {
         "id": 1,

@@ -17,34 +17,27 @@ from typing import TYPE_CHECKING
 import uvicorn
 
 from mnemolog.domain.ports.storage import Log, Store
-from mnemolog.gateway.app import create_app
 from mnemolog.gateway.middleware import Gate, Watching
-from mnemolog.projections.people import StorePeople
 from mnemolog.projections.redis_store.store import RedisStore
-from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.search import ScopedSearch
-from mnemolog.runtime.console.changes import LogChanges
-from mnemolog.runtime.console.links import Links
-from mnemolog.runtime.console.oversight import StoreOversight
+from mnemolog.runtime.bootstrap import Backend, build_services
 from mnemolog.runtime.console.receipts import ErasureReceipts, no_others
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.distributed.clients import cluster, store
 from mnemolog.runtime.distributed.connection import Connected
 from mnemolog.runtime.distributed.deployment import Distributed
-from mnemolog.runtime.http_server import announce, bound, face_settings, for_pages, http_server, told_when_ready
+from mnemolog.runtime.http_app import build_app
+from mnemolog.runtime.http_server import announce, bound, for_pages, http_server, told_when_ready
 from mnemolog.runtime.monitoring.instrumentation import Watch, WatchedSearch
 from mnemolog.runtime.monitoring.partitions import LocalRole, page
 from mnemolog.runtime.monitoring.tracing import tracing
-from mnemolog.runtime.oidc_keys import issuer
-from mnemolog.runtime.ports import answers
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.auditor_key import receipt_key
-from mnemolog.runtime.retention.people import ErasablePeople, one_by_one
-from mnemolog.runtime.retention.tenant_erasure import TenantErasure
-from mnemolog.runtime.retention.usage_log import Asking, Flushing, recorder, show_usage
+from mnemolog.runtime.retention.usage_log import Flushing, recorder, show_usage
 from mnemolog.runtime.search.index_thread import Indexing, kept_in
 from mnemolog.runtime.search.model import Loading, WaitingEmbedder
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.bus import propose_each
 from mnemolog.workers.log.kafka import KafkaLog
 
 if TYPE_CHECKING:
@@ -68,7 +61,7 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
     held = Connected(settings)
     held.signatory.ready()
     watch = Watch(tracing("gateway"))
-    face = face_settings(settings, _token_key(settings, folder))
+    token_key = _token_key(settings, folder)
     try:
         async with _index(settings, folder, watch) as index, _asking(index.loading, settings) as asked:
             models = index.loading
@@ -86,13 +79,10 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                 return await held.trouble() or index.trouble()  # that waits for the same servers
 
             where = Distributed(settings)
-            audits = answers(where, models)
             counted = recorder(settings, now, secrets.token_bytes)
-            opened = where.usage
-            timed = WatchedSearch(search, watch.metrics)
             roles = [LocalRole("vectors", index.conditions, held.end)] if isinstance(index, Indexing) else []
 
-            async def figures() -> bytes:
+            async def render_metrics() -> bytes:
                 if counted is not None:
                     show_usage(watch.metrics, counted)
                 return await page(watch.metrics, roles)
@@ -102,40 +92,31 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                 held.store,
                 None if settings.qdrant else models,
                 where.all_vectors if settings.qdrant else no_others,
-                lambda: receipt_key(settings, face.token_key),
+                lambda: receipt_key(settings, token_key),
                 now,
                 held.partitions,
             )
-            app = create_app(
-                held.commands,
-                held.queries,
-                timed,
-                face,
-                now,
-                secrets.token_bytes,
-                ready,
-                audits=audits,
+            backend = Backend(
+                settings=settings,
+                deployment=where,
+                store=held.store,
+                propose=propose_each(held.commands.submit),
+                search=WatchedSearch(search, watch.metrics),
+                embedder=models,
+                ready=ready,
                 recorder=counted,
-                usage=Asking(opened),
-                figures=figures,
-                issuer=issuer(settings),
-                whole=TenantErasure(held.commands.submit, held.queries, StoreDue(held.store, held.partitions), opened),
-                grants=held.signatory.grant if held.signatory.grants else None,
-                people=ErasablePeople(one_by_one(held.commands.submit), StorePeople(held.store, held.partitions)),
-                once=Links(folder.path).take,
-                changes=LogChanges(where.log, held.store, held.partitions),
-                oversight=StoreOversight(
-                    settings,
-                    where.log,
-                    held.store,
-                    where.uncleaned,
-                    Asking(opened).uses,
-                    receipts,
-                    now,
-                    held.partitions,
-                ),
             )
-            flushing = None if counted is None else Flushing(counted, opened)
+            app = build_app(
+                backend,
+                build_services(backend),
+                commands=held.commands,
+                token_key=token_key,
+                signatory=held.signatory,
+                receipts=receipts,
+                places=where.uncleaned,
+                metrics=render_metrics,
+            )
+            flushing = None if counted is None else Flushing(counted, where.usage)
             server = http_server(for_pages(Watching(Gate(app, lambda: held.connected), watch), settings))
             announce(settings, listening, f"Kafka at {settings.kafka}")
             with told_when_ready(index.trouble):

@@ -34,6 +34,7 @@ class RemoteOperator:
         except BaseException:
             await self._held.close()
             raise
+        self.store = self._held.store
         self.usage = KafkaUsage(cluster(self._settings))
         return self
 

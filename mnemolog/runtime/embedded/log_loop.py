@@ -28,7 +28,6 @@ from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import DAY
-from mnemolog.gateway.read_counter import Recorder
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
@@ -44,6 +43,7 @@ from mnemolog.runtime.process.threads import ended
 from mnemolog.runtime.process.watermark import Watermark
 from mnemolog.runtime.retention.remains import NotPurged
 from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageErasing
+from mnemolog.service.read_counter import Recorder
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.log.sqlite_checkpoint import CheckpointThread
 from mnemolog.workers.retention.eraser import FACTS, proposals
@@ -106,7 +106,7 @@ class Embedded:
         )
         self._state_connection = state
         self._folding = CheckpointThread(folder.connection, folder.database)
-        self._told = folder.told
+        self._told = folder.translate_errors
         applied = partial(watch.applied, "projector", self.projecting)
         self._projector = Projector(self.log, self.store, applied=applied)
         self._usage = folder.usage()

@@ -49,17 +49,17 @@ class LocalOperator:
     async def __aenter__(self) -> Self:
         """Open the folder. Creates the database if necessary."""
         self._log = self._folder.log()
-        self._store = SqliteStore(self._folder.connection)
-        self.queries = StoreQueries(self._store)
-        self.due = StoreDue(self._store)
-        self.people = StorePeople(self._store)
+        self.store = SqliteStore(self._folder.connection)
+        self.queries = StoreQueries(self.store)
+        self.due = StoreDue(self.store)
+        self.people = StorePeople(self.store)
         self.usage = self._folder.usage()
         return self
 
     async def __aexit__(self, *_: object) -> None:
         """Close the folder."""
         await self.usage.close()
-        await self._store.close()
+        await self.store.close()
         await self._log.close()
 
     async def submit(self, tenant: str, command: Command) -> Accepted:
@@ -72,7 +72,7 @@ class LocalOperator:
         lock = SequencingLock(self._folder)
         try:
             records = [self._encode(envelope) for envelope in envelopes]
-            return await _sequenced(lock, self._folder, self._log, self._store, records, self._rules, self._encode)
+            return await _sequenced(lock, self._folder, self._log, self.store, records, self._rules, self._encode)
         finally:
             lock.release()
 

@@ -1,60 +1,48 @@
 """Connect the parts of an embedded deployment: log, workers, views, search index, and the app that uses them.
 
-`mnemolog serve` puts an HTTP server in front of the app; a program that opens a folder calls the app directly. Both
+`mnemolog serve` puts an HTTP server in front of the app; a program that opens a folder calls the services. Both
 must first take the folder's sequencing lock.
 """
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
-from functools import partial
+from functools import cached_property, partial
 from types import TracebackType
-from typing import Self
-
-from starlette.types import ASGIApp
+from typing import TYPE_CHECKING, Self
 
 from mnemolog.domain.ports.storage import Log, Store
-from mnemolog.gateway.app import create_app
-from mnemolog.gateway.middleware import Watching
-from mnemolog.gateway.read_counter import Recorder
 from mnemolog.projections.edge_index.migration import drop_forgotten
-from mnemolog.projections.people import StorePeople
-from mnemolog.projections.queries import StoreQueries
-from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.search import ScopedSearch
+from mnemolog.runtime.bootstrap import Backend, build_services
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.console.changes import LogChanges
-from mnemolog.runtime.console.links import Links
-from mnemolog.runtime.console.oversight import StoreOversight
-from mnemolog.runtime.console.receipts import ErasureReceipts
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.deployment import DataFolder
 from mnemolog.runtime.embedded.log_loop import Embedded
 from mnemolog.runtime.embedded.self_check import SelfCheck
-from mnemolog.runtime.http_server import face_settings
 from mnemolog.runtime.monitoring.instrumentation import Watch, WatchedSearch
 from mnemolog.runtime.monitoring.partitions import LocalRole, page
 from mnemolog.runtime.monitoring.tracing import tracing
-from mnemolog.runtime.oidc_keys import issuer
-from mnemolog.runtime.ports import answers
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.threads import HostedThread
 from mnemolog.runtime.retention.auditor_key import receipt_key
 from mnemolog.runtime.retention.loop import RetainingBeside, RetentionPorts
-from mnemolog.runtime.retention.people import ErasablePeople, one_by_one
 from mnemolog.runtime.retention.remains import NotPurged, vectors
-from mnemolog.runtime.retention.tenant_erasure import TenantErasure
-from mnemolog.runtime.retention.usage_log import Asking, Flushing, recorder, show_usage
+from mnemolog.runtime.retention.usage_log import Flushing, recorder, show_usage
 from mnemolog.runtime.search.index_thread import Indexing, kept_in
 from mnemolog.runtime.search.model import WaitingEmbedder
 from mnemolog.runtime.settings.nightly import Nightly
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.bus import propose_each
+
+if TYPE_CHECKING:
+    from starlette.types import ASGIApp
 
 
 class Parts:
-    """The parts, started and stopped by `with`. Within it, `app` answers requests."""
+    """The parts, started and stopped by `with`. Within it, `services` and `app` answer."""
 
     def __init__(self, settings: Settings, folder: Folder, signatory: Signatory) -> None:
         """Open the folder. Raises Unavailable or Corrupt."""
@@ -93,9 +81,26 @@ class Parts:
         checking = SelfCheck(folder.connection, core.store, folder.path / "last-whole", now)
         self._beside.append(HostedThread("mnemolog-self-check", checking))
         self._asked = WaitingEmbedder(self.index.loading, settings.search_wait)
-        self.app: ASGIApp = Watching(
-            _app(settings, folder, core, self.index, self._asked, counted, watch, signatory, checking), watch
+        search = ScopedSearch(
+            core.store,
+            self.index.loading,
+            self._asked,
+            self.index.indexed,
+            wait=settings.search_wait,
+            behind=self.index.behind,
         )
+        self._folder, self._signatory, self._checking = folder, signatory, checking
+        self._backend = Backend(
+            settings=settings,
+            deployment=DataFolder(settings),
+            store=core.store,
+            propose=propose_each(core.submit),
+            search=WatchedSearch(search, watch.metrics),
+            embedder=self._asked,
+            ready=self._check_readiness,
+            recorder=counted,
+        )
+        self.services = build_services(self._backend)
         self._all: tuple[Embedded | HostedThread, ...] = (core, *self._beside)
         self._stack = ExitStack()
 
@@ -128,81 +133,54 @@ class Parts:
         """Stop all parts, and wait for them."""
         self._stack.__exit__(kind, error, trace)
 
+    @cached_property
+    def app(self) -> ASGIApp:
+        """The ASGI app. A program that opens a folder needs none, and so imports no web framework."""
+        from mnemolog.gateway.middleware import Watching
+        from mnemolog.runtime.console.receipts import ErasureReceipts
+        from mnemolog.runtime.http_app import build_app
 
-def _app(  # noqa: PLR0913, PLR0917 -- every part of the server that its face speaks to
-    settings: Settings,
-    folder: Folder,
-    core: Embedded,
-    index: Indexing,
-    asked: WaitingEmbedder,
-    counted: Recorder | None,
-    watch: Watch,
-    signatory: Signatory,
-    checking: SelfCheck,
-) -> ASGIApp:
-    def ready() -> Mapping[str, str]:
-        reasons = {"log": core.trouble} if core.trouble else {}
-        return reasons | index.trouble()
+        settings, where, token_key = self._backend.settings, self._backend.deployment, self._folder.token_key()
 
-    async def places() -> Sequence[NotPurged]:
-        return [*await where.uncleaned(), await core.not_scrubbed()]
+        async def places() -> Sequence[NotPurged]:
+            return [*await where.uncleaned(), await self.core.not_scrubbed()]
 
-    face = face_settings(settings, folder.token_key())
-    search = ScopedSearch(
-        core.store, index.loading, asked, index.indexed, wait=settings.search_wait, behind=index.behind
-    )
-    timed = WatchedSearch(search, watch.metrics)
-    where = DataFolder(settings)
-    audits, queries, opened = answers(where, asked), StoreQueries(core.store), where.usage
-    receipts = ErasureReceipts(
-        where.log,
-        core.store,
-        index.loading,
-        lambda: where.all_vectors()[1:],
-        lambda: receipt_key(settings, face.token_key),
-        now,
-    )
-    return create_app(
-        core,
-        queries,
-        timed,
-        face,
-        now,
-        secrets.token_bytes,
-        ready,
-        audits=audits,
-        recorder=counted,
-        usage=Asking(opened),
-        figures=_figures(where, core, index, counted, watch),
-        issuer=issuer(settings),
-        whole=TenantErasure(core.submit, queries, StoreDue(core.store), opened),
-        grants=signatory.grant if signatory.grants else None,
-        people=ErasablePeople(one_by_one(core.submit), StorePeople(core.store)),
-        once=Links(folder.path).take,
-        changes=LogChanges(where.log, core.store),
-        oversight=StoreOversight(settings, where.log, core.store, places, Asking(opened).uses, receipts, now),
-        integrity=checking.integrity,
-    )
+        receipts = ErasureReceipts(
+            where.log,
+            self.core.store,
+            self.index.loading,
+            lambda: where.all_vectors()[1:],
+            lambda: receipt_key(settings, token_key),
+            now,
+        )
+        app = build_app(
+            self._backend,
+            self.services,
+            commands=self.core,
+            token_key=token_key,
+            signatory=self._signatory,
+            receipts=receipts,
+            places=places,
+            metrics=self._render_metrics,
+            integrity=self._checking.integrity,
+        )
+        return Watching(app, self._watch)
 
+    async def _check_readiness(self) -> Mapping[str, str]:
+        reasons = {"log": self.core.trouble} if self.core.trouble else {}
+        return reasons | self.index.trouble()
 
-def _figures(
-    where: DataFolder, core: Embedded, index: Indexing, counted: Recorder | None, watch: Watch
-) -> Callable[[], Awaitable[bytes]]:
-    """Return a function that makes the page of metrics. It opens the log each time."""
-
-    async def figures() -> bytes:
-        if counted is not None:
-            show_usage(watch.metrics, counted)
-        async with where.log() as log:
+    async def _render_metrics(self) -> bytes:
+        if self._backend.recorder is not None:
+            show_usage(self._watch.metrics, self._backend.recorder)
+        async with self._backend.deployment.log() as log:
 
             async def commands(partition: int) -> int:
                 return (await log.bounds(partition))[1]
 
             roles = [
-                LocalRole("sequencer", [core.sequencing], commands),
-                LocalRole("projector", [core.projecting], log.end),
-                LocalRole("vectors", index.conditions, log.end),
+                LocalRole("sequencer", [self.core.sequencing], commands),
+                LocalRole("projector", [self.core.projecting], log.end),
+                LocalRole("vectors", self.index.conditions, log.end),
             ]
-            return await page(watch.metrics, roles)
-
-    return figures
+            return await page(self._watch.metrics, roles)

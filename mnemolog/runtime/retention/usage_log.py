@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import HOUR, LastUse, Usage, UsageRecord, UsageWanted, usage_gone
@@ -25,9 +25,7 @@ from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.times import SECOND
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.settings.settings import Settings
-
-if TYPE_CHECKING:
-    from mnemolog.gateway.read_counter import Recorder  # a worker has no web server
+from mnemolog.service.read_counter import Recorder
 
 _BATCH = 1_000
 _SLACK = 300 * SECOND
@@ -152,8 +150,6 @@ def recorder(settings: Settings, clock: Callable[[], int], entropy: Callable[[in
     """Return a recorder of reads, or None if the usage log is off."""
     if settings.usage == "off":
         return None
-    from mnemolog.gateway.read_counter import Recorder
-
     return Recorder(clock, entropy, queries=settings.usage == "queries")
 
 

@@ -41,8 +41,12 @@ from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.outcomes import Accepted, Landed, Outcome, Reason, Rejected
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.schema import Json, sent
-from mnemolog.gateway import FaceSettings, create_app
+from mnemolog.gateway import Gateway, GatewaySettings, create_app
+from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.projections.stores.matching import said
+from mnemolog.service.bus import CommandBus, propose_each
+from mnemolog.service.ports import Ports
+from mnemolog.service.services import Services
 
 KEY = b"k" * 32
 NOW = 1_763_468_800_000_000
@@ -426,24 +430,34 @@ class Server:
         self.reasons: Mapping[str, str] = {}
         self.given = 0
         told = {"token_key": KEY, "write_wait": 0.2, "position_wait": 0.1, **settings}
-        self.app = create_app(
-            self.world,  # one world behind all three ports
-            self.world,
-            self.world,
-            FaceSettings(**told),
-            lambda: self.now,
-            self._entropy,
-            lambda: self.reasons,
+        http = GatewaySettings(**told)
+        ports = Ports(
+            bus=CommandBus(propose_each(lambda envelope: self.world.submit(envelope)), self._entropy),  # noqa: PLW0108 -- tests replace it
+            queries=self.world,
+            search=self.world,
             audits=audits or EmptyPast(),
+            ready=self._check_readiness,
+            clock=lambda: self.now,
+            entropy=self._entropy,
             recorder=recorder,
-            usage=usage,
-            figures=figures,
-            issuer=issuer,
-            whole=whole,
-            grants=grants,
             people=people,
-            once=once,
+            erase_tenant=whole,
         )
+        gateway = Gateway(
+            services=Services(ports),
+            settings=http,
+            commands=self.world,
+            limits=Limits(http.tenant_rate, http.tenant_burst),
+            usage=usage,
+            metrics=figures,
+            issuer=issuer,
+            grants=grants,
+            redeem_link=once,
+        )
+        self.app = create_app(gateway)
+
+    async def _check_readiness(self) -> Mapping[str, str]:
+        return self.reasons
 
     def _entropy(self, count: int) -> bytes:
         self.given += 1

@@ -11,7 +11,7 @@ import pytest
 from mnemolog.domain.ports.usage import HOUR, UsageRecord, UsageScope, UsageWanted
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.times import SECOND, to_text
-from mnemolog.gateway.read_counter import Recorder
+from mnemolog.service.read_counter import Recorder
 from tests.doubles.usage import MemoryUsage
 from tests.unit.gateway.fakes import API_TOKEN, NOW, Server, World, client_row, sha256, token_row
 

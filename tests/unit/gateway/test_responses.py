@@ -10,27 +10,28 @@ from pydantic import ValidationError
 
 from mnemolog.domain.aggregates.session_commands import NewSession
 from mnemolog.domain.values.outcomes import Reason
-from mnemolog.gateway.responses import STATUS, HttpReason, Problem, invalid, mistakes, rendered, speaks_datarobot
+from mnemolog.gateway.responses import STATUS, Problem, render_error, speaks_datarobot
+from mnemolog.service.errors import Failure, ServiceError, field_errors, invalid
 
 pytestmark = pytest.mark.unit
 
 
 def test_every_reason_has_a_status_on_each_face() -> None:
     """No refusal of the domain meets a gap in the table."""
-    assert set(STATUS) == set(Reason) | set(HttpReason)
+    assert set(STATUS) == set(Reason) | set(Failure)
 
 
 def test_the_datarobot_face_never_answers_what_its_sdk_retries() -> None:
     """413, 429, 502, 503 and 504 would be retried ten times, writes too."""
-    answered = {api for kind, (_, api) in STATUS.items() if kind is not HttpReason.TOO_MANY}
+    answered = {api for kind, (_, api) in STATUS.items() if kind is not Failure.TOO_MANY}
     assert answered.isdisjoint({413, 429, 502, 503, 504})
 
 
 @pytest.mark.parametrize("path", ["/v1/memories", "/api/v2/memory/", "/oauth/token", "/", "/api/v22"])
-@pytest.mark.parametrize("kind", [*Reason, *HttpReason])
-def test_every_problem_is_a_json_object_with_a_bare_content_type(kind: Reason | HttpReason, path: str) -> None:
+@pytest.mark.parametrize("kind", [*Reason, *Failure])
+def test_every_problem_is_a_json_object_with_a_bare_content_type(kind: Reason | Failure, path: str) -> None:
     """Neither SDK survives an empty error, another content type or a bare list."""
-    response = rendered(Problem(kind, "why"), path, {"mnemolog-command": "c"})
+    response = render_error(Problem(kind, "why"), path, {"mnemolog-command": "c"})
     assert response.headers["content-type"] == "application/json"
     assert response.headers["mnemolog-command"] == "c"
     body = json.loads(bytes(response.body))
@@ -41,11 +42,11 @@ def test_every_problem_is_a_json_object_with_a_bare_content_type(kind: Reason | 
 def test_mistakes_are_a_list_on_one_face_and_a_sentence_on_the_other() -> None:
     """`/api/v2` gets FastAPI's shape, `/v1` a message that says where."""
     problem = invalid("must not be blank", "body", "agentID")
-    assert json.loads(bytes(rendered(problem, "/api/v2/x/", {}).body)) == {
+    assert json.loads(bytes(render_error(problem, "/api/v2/x/", {}).body)) == {
         "detail": [{"type": "value_error", "loc": ["body", "agentID"], "msg": "must not be blank"}]
     }
     message = "agentID: must not be blank"
-    assert json.loads(bytes(rendered(problem, "/v1/x", {}).body))["error"]["message"] == message
+    assert json.loads(bytes(render_error(problem, "/v1/x", {}).body))["error"]["message"] == message
 
 
 def test_mistakes_name_fields_as_the_caller_does_and_repeat_nothing_of_his() -> None:
@@ -53,7 +54,7 @@ def test_mistakes_name_fields_as_the_caller_does_and_repeat_nothing_of_his() -> 
     strategy = {"type": "SECRET", "trigger": {"x" * 5_000: 1}}
     with pytest.raises(ValidationError) as caught:
         NewSession.model_validate({"participants": [], "lifecycle_strategies": [strategy]})
-    found = mistakes(caught.value, ["body"], {"lifecycle_strategies": "lifecycleStrategies"})
+    found = field_errors(caught.value, ["body"], {"lifecycle_strategies": "lifecycleStrategies"})
     assert ["body", "lifecycleStrategies", 0, "type"] in [entry["loc"] for entry in found]
     assert "SECRET" not in str(found)
     assert len(str(found)) < 2_000
@@ -61,5 +62,5 @@ def test_mistakes_name_fields_as_the_caller_does_and_repeat_nothing_of_his() -> 
 
 def test_a_flood_of_mistakes_is_cut() -> None:
     """An answer stays small, however much is wrong."""
-    problem = Problem(Reason.INVALID, entries=[{"type": "t", "loc": ["body", n], "msg": "m"} for n in range(500)])
-    assert len(problem.entries) == 20
+    problem = ServiceError(Reason.INVALID, fields=[{"type": "t", "loc": ["body", n], "msg": "m"} for n in range(500)])
+    assert len(problem.fields) == 20

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.storage import Match
-from mnemolog.gateway.responses import Problem
 from mnemolog.gateway.sap.odata import MEMORY_FIELDS, MESSAGE_FIELDS, parse_filter, parse_listing
+from mnemolog.service.errors import ServiceError
 
 pytestmark = pytest.mark.unit
 
@@ -44,7 +44,7 @@ def test_any_text_is_a_filter_or_a_problem(text: str) -> None:
     """No input makes the parser fail in another way than it should."""
     try:
         parse_filter(text, MEMORY_FIELDS)
-    except Problem as problem:
+    except ServiceError as problem:
         assert "position" in problem.detail  # noqa: PT017 - most texts are no filter, some are
 
 
@@ -96,7 +96,7 @@ def test_contradicting_equalities_match_nothing() -> None:
 )
 def test_a_mistake_is_named_with_its_place(text: str, at: int) -> None:
     """What is not in the grammar is refused, and the text says where."""
-    with pytest.raises(Problem) as caught:
+    with pytest.raises(ServiceError) as caught:
         parse_filter(text, MEMORY_FIELDS)
     assert caught.value.detail.endswith(f"at position {at}")
 
@@ -130,7 +130,7 @@ def test_paging_is_read_without_a_bound(given_: dict[str, str], skip: int, top: 
 )
 def test_wrong_options_are_refused(given_: dict[str, Any]) -> None:
     """No option is ignored silently: a list that is not what was asked for looks like one that is."""
-    with pytest.raises(Problem):
+    with pytest.raises(ServiceError):
         parse_listing(given_, MEMORY_FIELDS)
 
 
@@ -140,6 +140,6 @@ def test_a_filter_has_a_bound_of_conditions() -> None:
     found = parse_filter(most, MEMORY_FIELDS)
     assert found is not None
     assert len(found.contains) == 50
-    with pytest.raises(Problem) as refused:
+    with pytest.raises(ServiceError) as refused:
         parse_filter(f"{most} and agentID eq 'a'", MEMORY_FIELDS)
     assert "more than 50 conditions" in refused.value.detail

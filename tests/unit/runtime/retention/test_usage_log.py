@@ -15,11 +15,11 @@ from mnemolog.domain.ports.usage import HOUR, Usage, UsageRecord, UsageScope, Us
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.times import DAY, to_text
-from mnemolog.gateway.read_counter import Recorder
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention import usage_log as module
 from mnemolog.runtime.retention.usage_log import Flushing, FollowedOffsets, UsageErasing
+from mnemolog.service.read_counter import Recorder
 from tests import wishes
 from tests.doubles.usage import MemoryUsage
 from tests.given import NOON

@@ -1,0 +1,111 @@
+"""Build the `Services`: one wiring for a server on either runtime, for a program's folder, and for commands."""
+
+from __future__ import annotations
+
+import secrets
+import sqlite3
+import sys
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from typing import Any, NoReturn, cast
+
+from mnemolog.domain.codec import Envelope
+from mnemolog.domain.ports.search import Search
+from mnemolog.domain.ports.storage import Embedder, Store
+from mnemolog.domain.ports.usage import Usage
+from mnemolog.domain.values.errors import MnemologError, Unavailable
+from mnemolog.domain.values.outcomes import Outcome
+from mnemolog.projections.people import StorePeople
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.projections.retention_index import StoreDue
+from mnemolog.runtime.ports import Deployment, answers
+from mnemolog.runtime.process.clock import now
+from mnemolog.runtime.retention.people import ErasablePeople
+from mnemolog.runtime.retention.tenant_erasure import TenantErasure
+from mnemolog.runtime.retention.usage_log import recorder
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.bus import CommandBus, Propose
+from mnemolog.service.ports import Ports, Readiness
+from mnemolog.service.read_counter import Recorder
+from mnemolog.service.services import Services
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Backend:
+    """What differs between the runtimes."""
+
+    settings: Settings
+    deployment: Deployment
+    store: Store
+    propose: Propose
+    search: Search
+    embedder: Embedder
+    ready: Readiness
+    recorder: Recorder | None
+
+
+def build_services(backend: Backend) -> Services:
+    """Return the use cases on a backend."""
+    deployment, store, partitions = backend.deployment, backend.store, backend.deployment.partitions
+    queries = StoreQueries(store, partitions)
+
+    async def submit(envelope: Envelope) -> Outcome:
+        return (await backend.propose([envelope]))[0]
+
+    ports = Ports(
+        bus=CommandBus(backend.propose, secrets.token_bytes),
+        queries=queries,
+        search=backend.search,
+        audits=answers(deployment, backend.embedder),
+        ready=backend.ready,
+        clock=now,
+        entropy=secrets.token_bytes,
+        recorder=backend.recorder,
+        people=ErasablePeople(backend.propose, StorePeople(store, partitions)),
+        erase_tenant=TenantErasure(submit, queries, StoreDue(store, partitions), deployment.usage),
+    )
+    return Services(ports)
+
+
+@asynccontextmanager
+async def open_services(settings: Settings, deployment: Deployment) -> AsyncIterator[Services]:
+    """Open the use cases for a command, with or without a running server. They cannot search. Raises Unavailable."""
+
+    async def ready() -> Mapping[str, str]:
+        return {}
+
+    reads, no_index = recorder(settings, now, secrets.token_bytes), cast("Any", _NoIndex())
+    async with deployment.operator() as operator:
+        backend = Backend(
+            settings=settings,
+            deployment=deployment,
+            store=operator.store,
+            propose=operator.propose,
+            search=no_index,
+            embedder=no_index,
+            ready=ready,
+            recorder=reads,
+        )
+        try:
+            yield build_services(backend)
+        finally:
+            if reads is not None:
+                await _write_usage(reads, operator.usage)
+
+
+class _NoIndex:
+    """Takes the place of the search index and its model, which belong to the server."""
+
+    def __getattr__(self, name: str) -> NoReturn:
+        message = "an operator's command cannot search; ask the server"
+        raise Unavailable(message)
+
+
+async def _write_usage(reads: Recorder, usage: Usage) -> None:
+    """Record an operator's reads as audits. A failure is only reported, because the data has been shown already."""
+    try:
+        if records := [replace(record, action="audit") for record in reads.take()]:
+            await usage.write(records)
+    except (MnemologError, OSError, sqlite3.Error) as error:
+        sys.stderr.write(f"this read could not be recorded in the usage log: {error}\n")

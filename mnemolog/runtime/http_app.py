@@ -1,0 +1,54 @@
+"""Build the ASGI app around the `Services`, for both runtimes."""
+
+from __future__ import annotations
+
+from starlette.types import ASGIApp
+
+from mnemolog.domain.ports.queries import Commands
+from mnemolog.gateway.app import create_app
+from mnemolog.gateway.auth.rate_limit import Limits
+from mnemolog.gateway.call import Gateway, ReadIntegrity, RenderMetrics
+from mnemolog.runtime.bootstrap import Backend
+from mnemolog.runtime.command_signing import Signatory
+from mnemolog.runtime.console.changes import LogChanges
+from mnemolog.runtime.console.links import Links
+from mnemolog.runtime.console.oversight import Places, StoreOversight
+from mnemolog.runtime.console.receipts import ErasureReceipts
+from mnemolog.runtime.http_server import gateway_settings
+from mnemolog.runtime.oidc_keys import issuer
+from mnemolog.runtime.process.clock import now
+from mnemolog.runtime.retention.usage_log import Asking
+from mnemolog.service.services import Services
+
+
+def build_app(  # noqa: PLR0913 -- what only a server has
+    backend: Backend,
+    services: Services,
+    *,
+    commands: Commands,
+    token_key: bytes,
+    signatory: Signatory,
+    receipts: ErasureReceipts,
+    places: Places,
+    metrics: RenderMetrics,
+    integrity: ReadIntegrity | None = None,
+) -> ASGIApp:
+    """Return the app with all routes."""
+    settings, store = backend.settings, backend.store
+    log, partitions, usage = backend.deployment.log, backend.deployment.partitions, Asking(backend.deployment.usage)
+    http = gateway_settings(settings, token_key)
+    gateway = Gateway(
+        services=services,
+        settings=http,
+        commands=commands,
+        limits=Limits(http.tenant_rate, http.tenant_burst),
+        usage=usage,
+        metrics=metrics,
+        issuer=issuer(settings),
+        grants=signatory.grant if signatory.grants else None,
+        redeem_link=Links(settings.data).take,
+        changes=LogChanges(log, store, partitions),
+        oversight=StoreOversight(settings, log, store, places, usage.uses, receipts, now, partitions),
+        integrity=integrity,
+    )
+    return create_app(gateway)

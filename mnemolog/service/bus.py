@@ -1,0 +1,112 @@
+"""Send commands, and wait until reads show their results.
+
+A command's id is derived from the call's idempotency key, or is random. If the outcome takes too long, the command may
+still be accepted later: the error names it and says what to do.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+
+from mnemolog.domain.codec import Envelope, encode_command, trace_of
+from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.values.errors import Unavailable, WriteRefused
+from mnemolog.domain.values.ids import command_id
+from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
+from mnemolog.domain.values.rules import COMMAND_LIMIT
+from mnemolog.domain.values.schema import Command
+from mnemolog.service.context import Context
+from mnemolog.service.errors import Failure, ServiceError, invalid, missing, refused
+
+Propose = Callable[[Sequence[Envelope]], Awaitable[Sequence[Outcome]]]
+"""Sends commands and returns their outcomes in order, once reads show them. Raises Unavailable."""
+# Encoding JSON again may lengthen numbers, but not a hundredfold.
+_SURELY_FITS = COMMAND_LIMIT // 100
+
+
+class CommandBus:
+    """The way of all commands from a use case to the log. `entropy` returns the given number of random bytes.
+
+    The commands of one call differ in their `part`, a number or a name: with an idempotency key it decides the id.
+    """
+
+    def __init__(self, propose: Propose, entropy: Callable[[int], bytes]) -> None:
+        self._propose = propose
+        self._entropy = entropy
+
+    async def send(self, ctx: Context, command: Command, noun: str = "thing", *, part: int | str = 0) -> Accepted:
+        """Send a command. Raises ServiceError if it is not accepted; `noun` says what it is about."""
+        envelope = self.make_envelope(ctx, self.make_id(ctx, part), command, noun)
+        (result,) = await self.send_envelopes(ctx, [envelope])
+        if isinstance(result, Rejected):
+            raise refused(result)
+        return result
+
+    async def send_many(
+        self, ctx: Context, commands: Sequence[Command], *, parts: Sequence[int | str] | None = None
+    ) -> list[Accepted | Rejected]:
+        """Send commands at once; each is decided by itself. `parts` are 0, 1, 2 and so on unless given."""
+        pairs = zip(range(len(commands)) if parts is None else parts, commands, strict=True)
+        envelopes = [self.make_envelope(ctx, self.make_id(ctx, part), command) for part, command in pairs]
+        return await self.send_envelopes(ctx, envelopes)
+
+    async def send_envelopes(self, ctx: Context, envelopes: Sequence[Envelope]) -> list[Accepted | Rejected]:
+        """Send commands whose ids the caller has chosen. Raises ServiceError if an outcome is not known."""
+        if not envelopes:
+            return []
+        first = envelopes[0].id
+        ctx.command_id = ctx.command_id or first
+        try:
+            outcomes = await self._propose(envelopes)
+        except WriteRefused as error:
+            raise ServiceError(Failure.AWAY, f"command {first} was not taken: {error}") from None
+        except Unavailable:
+            advice = "repeat it with the same Idempotency-Key, which is safe"
+            if ctx.idempotency_key is None:
+                advice = "read before you repeat it, and send an Idempotency-Key with writes to make repeats safe"
+            detail = f"command {first} was sent, but its outcome is not known in time; it may still happen: {advice}"
+            raise ServiceError(Failure.LATE, detail) from None
+        results = []
+        for envelope, outcome in zip(envelopes, outcomes, strict=True):
+            ctx.positions[envelope.slot] = max(outcome.position, ctx.positions.get(envelope.slot, outcome.position))
+            result = outcome.result
+            if isinstance(result, Rejected) and result.reason is Reason.KEY_REUSED:
+                result = replace(result, detail=f"{result.detail} (command {envelope.id})")
+            results.append(result)
+        return results
+
+    def make_id(self, ctx: Context, part: int | str = 0) -> str:
+        """Return the id for a command of this call."""
+        key = ctx.idempotency_key
+        if key is None:
+            return str(uuid.UUID(bytes=self._entropy(16), version=4))
+        if not key.strip():
+            detail = "must not be blank"
+            raise invalid(detail, "header", "Idempotency-Key")
+        return command_id(ctx.tenant, ctx.principal.actor, f"{key}\n{part}" if part else key)
+
+    def make_envelope(self, ctx: Context, identifier: str, command: Command, noun: str = "thing") -> Envelope:
+        """Return the envelope of a command. Raises ServiceError if its target cannot exist, or if it is too large."""
+        slot = slot_of_command(ctx.tenant, identifier, command)
+        if slot is None:
+            raise missing(noun)
+        trace = trace_of(ctx.traceparent)
+        envelope = Envelope(identifier, ctx.tenant, ctx.principal.actor, slot, self._entropy(32), command, trace)
+        small = ctx.request_bytes is not None and ctx.request_bytes <= _SURELY_FITS
+        if not small and len(encode_command(envelope).value or b"") > COMMAND_LIMIT:
+            raise ServiceError(Reason.TOO_LARGE, f"the command is longer than {COMMAND_LIMIT} bytes; send less at once")
+        return envelope
+
+
+def propose_each(submit: Callable[[Envelope], Awaitable[Outcome]]) -> Propose:
+    """Return a `Propose` that submits the commands concurrently."""
+
+    async def propose(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
+        if len(envelopes) == 1:  # most calls; a task would only cost time
+            return [await submit(envelopes[0])]
+        return await asyncio.gather(*map(submit, envelopes))
+
+    return propose

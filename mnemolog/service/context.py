@@ -1,0 +1,97 @@
+"""Who calls a use case, and what they may do.
+
+A person's data can be reached with this person's credentials and by programs. For all others it does not exist.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from mnemolog.domain.aggregates.access import Right
+from mnemolog.domain.values.records import Position
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument, missing
+
+_RIGHT_MEANS: Mapping[Right, str] = {
+    "person": "one person's own memories",
+    "program": "the memories of all people",
+    "auditor": "audits",
+    "admin": "the retention policy",
+    "eraser": "erasing the whole tenant",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Principal:
+    """The caller. `actor` identifies a client, a token or an issuer's user; facts keep it, so it has no names.
+
+    A credential with a `user` sees and changes only this person's data. `opens_as` is the user to whom a memory space
+    belongs that a program opens for itself.
+    """
+
+    tenant: str
+    actor: str
+    user: str | None = None
+    rights: frozenset[Right] = frozenset()
+    opens_as: str = ""
+
+    @property
+    def speaker(self) -> str:
+        """The user to whom a memory space belongs that this principal opens."""
+        return self.user or self.opens_as or self.actor
+
+    def sees(self, user: str) -> bool:
+        """Return whether this principal can see the data of a person."""
+        return user == self.user if self.user is not None else "program" in self.rights
+
+    def require_right(self, *rights: Right) -> None:
+        """Raise ServiceError unless this principal has one of `rights`, or none is given."""
+        if rights and self.rights.isdisjoint(rights):
+            needed = " or ".join(f"`{right}` ({_RIGHT_MEANS[right]})" for right in rights)
+            detail = f"this credential lacks the right {needed}; use one that was made with it"
+            raise ServiceError(Failure.FORBIDDEN, detail)
+
+    def require_access(self, user: str, noun: str) -> None:
+        """Raise the error of a missing `noun` unless this principal can see the data of a person."""
+        if not self.sees(user):
+            raise missing(noun)
+
+    def resolve_user(self, user: str | None) -> str | None:
+        """Return the person whom a request is about; None means everybody.
+
+        A person's credential means that person. Naming somebody else is refused, whether they exist or not.
+        """
+        if user is None:
+            return self.user
+        if self.user is not None and user != self.user:
+            detail = "this credential is one user's, and works for nobody else; name that user, or use a program's"
+            raise ServiceError(Failure.FORBIDDEN, detail)
+        return user
+
+    def require_user(self, user: str | None, *at: str | int) -> str:
+        """Like `resolve_user`, for a request that must be about one person. `at` leads to the object with the field."""
+        found = self.resolve_user(user)
+        if found is None:
+            detail = "say whose it is; only a credential that belongs to one user may leave it out"
+            raise invalid_argument(detail, *at, "user", kind="missing")
+        return found
+
+
+@dataclass(slots=True)
+class Context:
+    """One call of a use case."""
+
+    principal: Principal
+    idempotency_key: str | None = None
+    traceparent: str = ""
+    request_bytes: int | None = None
+    """The size of the request, if known. Commands made from a small one need not be measured."""
+    command_id: str | None = None
+    """Set by the bus: the first command of this call, also if that is refused."""
+    positions: dict[int, Position] = field(default_factory=dict)
+    """Set by the bus: for each slot, the position from which reads show this call's writes."""
+
+    @property
+    def tenant(self) -> str:
+        """The caller's tenant."""
+        return self.principal.tenant

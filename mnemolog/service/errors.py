@@ -1,0 +1,98 @@
+"""Why a use case refuses a call. An error says what is wrong and where, but never repeats the caller's data."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
+from typing import TypedDict
+
+from pydantic import ValidationError
+
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.outcomes import Reason, Rejected
+
+_MAX_FIELDS = 20
+_MAX_STEP = 100
+
+
+class Failure(StrEnum):
+    """Reasons for a refusal that is no decision of the domain; those are in `Reason`."""
+
+    UNAUTHENTICATED = "unauthenticated"
+    FORBIDDEN = "forbidden"
+    LATE = "late"
+    AWAY = "away"
+    BROKEN = "broken"
+    MEDIA_TYPE = "media-type"
+    TOO_MANY = "too-many"
+
+
+class FieldError(TypedDict):
+    """One mistake in a request. `loc` is the part of the request, such as "body", and then the path to the field."""
+
+    type: str
+    loc: list[str | int]
+    msg: str
+
+
+class ServiceError(MnemologError):
+    """A refusal, with either a `detail` or the `fields` from which that is made.
+
+    `existing` is the id of what has a taken key; `retry_after` is in seconds.
+    """
+
+    def __init__(
+        self,
+        reason: Reason | Failure,
+        detail: str = "",
+        *,
+        fields: Sequence[FieldError] = (),
+        existing: str | None = None,
+        retry_after: int | None = None,
+    ) -> None:
+        self.reason = reason
+        self.fields = tuple(fields[:_MAX_FIELDS])
+        self.detail = detail or "; ".join(map(_describe_field, self.fields))
+        self.existing = existing
+        self.retry_after = retry_after
+        super().__init__(self.detail)
+
+
+def invalid(detail: str, *loc: str | int, kind: str = "value_error") -> ServiceError:
+    """Return the error for one mistake; `loc` is that of `FieldError`."""
+    return ServiceError(Reason.INVALID, fields=[FieldError(type=kind, loc=_shorten_steps(loc), msg=detail)])
+
+
+def invalid_argument(detail: str, *path: str | int, kind: str = "value_error") -> ServiceError:
+    """Return the error for a mistake in the field of a use case's request that `path` leads to."""
+    return invalid(detail, "body", *path, kind=kind)
+
+
+def missing(noun: str) -> ServiceError:
+    """Return the error for an id that does not exist, or that the caller may not see."""
+    return ServiceError(Reason.NOT_FOUND, f"there is no {noun} with this id")
+
+
+def refused(rejected: Rejected) -> ServiceError:
+    """Return the error for a rejected command."""
+    return ServiceError(rejected.reason, rejected.detail, existing=rejected.existing)
+
+
+def field_errors(error: ValidationError, at: Sequence[str | int], names: Mapping[str, str]) -> list[FieldError]:
+    """Return the mistakes that pydantic found, without the caller's input. `names` gives the fields' public names."""
+    fields = []
+    for one in error.errors(include_url=False, include_input=False, include_context=False)[:_MAX_FIELDS]:
+        first, *rest = one["loc"] or ("",)
+        loc = [*at, *([names.get(str(first), first)] if first != "" else []), *rest]
+        message = one["msg"].removeprefix("Value error, ")
+        fields.append(FieldError(type=one["type"], loc=_shorten_steps(loc), msg=message))
+    return fields
+
+
+def _shorten_steps(loc: Sequence[str | int]) -> list[str | int]:
+    return [step if isinstance(step, int) else step[:_MAX_STEP] for step in loc]
+
+
+def _describe_field(field: FieldError) -> str:
+    path = ".".join(str(step) for step in field["loc"][1:])
+    return f"{path}: {field['msg']}" if path else field["msg"]

@@ -1,0 +1,42 @@
+"""`Services`: all use cases. One is named by its attributes, as in "memories.add"."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cache
+from typing import Any, get_type_hints
+
+from pydantic import BaseModel
+
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.service.context import Context
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.models import parse_request
+from mnemolog.service.ports import Ports
+from mnemolog.service.use_case import Signature, read_signature
+
+
+class Services:
+    """The groups of use cases. Each is annotated here, so that routes can be described without an instance."""
+
+    ports: Ports
+
+    def __init__(self, ports: Ports) -> None:
+        self.ports = ports
+
+    async def call(self, ctx: Context, operation: str, arguments: Mapping[str, Any]) -> BaseModel | None:
+        """Run a use case by its name, with arguments as JSON has them. Raises ServiceError, Unavailable."""
+        request = parse_request(find_signature(operation).request, arguments)
+        group, _, name = operation.partition(".")
+        result: BaseModel | None = await getattr(getattr(self, group), name)(ctx, request)
+        return result
+
+
+@cache
+def find_signature(operation: str) -> Signature:
+    """Return the signature of a use case by its name. Raises ServiceError if there is none."""
+    group, _, name = operation.partition(".")
+    signature = read_signature(getattr(get_type_hints(Services).get(group), name, None))
+    if signature is None:
+        raise ServiceError(Reason.INVALID, f"this version of mnemolog has no operation {operation[:100]!r}")
+    return signature

@@ -1,0 +1,60 @@
+"""Declare a use case: a method with a context, a request model and a result model.
+
+class Memories(UseCases):
+    @use_case("person", "program")
+    async def get(self, ctx: Context, request: EntryId) -> Entry: ...
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from functools import wraps
+from typing import Any, NamedTuple, TypeVar, cast, get_type_hints
+
+from pydantic import BaseModel
+
+from mnemolog.domain.aggregates.access import Right
+from mnemolog.service.context import Context
+from mnemolog.service.ports import Ports
+
+Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
+_RIGHTS: dict[object, tuple[Right, ...]] = {}
+
+
+class UseCases:
+    """A group of use cases."""
+
+    def __init__(self, ports: Ports) -> None:
+        self.ports = ports
+
+
+class Signature(NamedTuple):
+    """What a use case takes and returns, and the rights of which its caller needs one."""
+
+    request: type[BaseModel]
+    result: type[BaseModel] | None
+    rights: tuple[Right, ...]
+
+
+def use_case(*rights: Right) -> Callable[[Method], Method]:
+    """Mark a method as a use case for callers with one of `rights`, by default persons and programs."""
+    needed = rights or ("person", "program")
+
+    def decorate(method: Method) -> Method:
+        @wraps(method)
+        async def run(self: object, ctx: Context, /, *args: Any, **kwargs: Any) -> Any:
+            ctx.principal.require_right(*needed)
+            return await method(self, ctx, *args, **kwargs)
+
+        _RIGHTS[run] = needed
+        return cast("Method", run)
+
+    return decorate
+
+
+def read_signature(method: object) -> Signature | None:
+    """Return the signature of a use case; None for anything else."""
+    hints = get_type_hints(method) if callable(method) and method in _RIGHTS else {}
+    if "request" not in hints:
+        return None
+    return Signature(hints["request"], None if hints["return"] is type(None) else hints["return"], _RIGHTS[method])
