@@ -20,6 +20,7 @@ from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.storage import Checkpoint, Log, Store
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.fact_lists import locate
 from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, full
 from mnemolog.domain.values.rules import WORK_LIMIT
 from mnemolog.domain.values.streams import kind_of
@@ -187,4 +188,4 @@ def _batch(records: Sequence[FactRecord], before: Checkpoint) -> tuple[list[Op],
         if record.key != CONTROL_KEY and record.value is not None:
             ops.extend(project(decode_fact(record, linked=False)))
         position = max(position, record.completed)
-    return ops, Checkpoint(records[-1].offset + 1, position)
+    return [*ops, *locate(records)], Checkpoint(records[-1].offset + 1, position)

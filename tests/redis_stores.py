@@ -6,10 +6,16 @@ import uuid
 
 from mnemolog.projections.redis_store import client
 from mnemolog.projections.redis_store.client import Wire
+from mnemolog.projections.redis_store.packing import pack_row, unpack_fields, unpack_places
 from mnemolog.projections.redis_store.plan import Names
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.redis_store.versions import RedisVersions
 from tests.servers_redis import shared_redis
+
+
+def forged(row, **fields):
+    """Return a stored row with other fields."""
+    return pack_row(unpack_fields(row) | fields, unpack_places(row))
 
 
 class Corner:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import AsyncIterator, Sequence
 
 from mnemolog.domain.ports.audit import StoredIndex, StoredRow
 from mnemolog.domain.ports.storage import Checkpoint
+from mnemolog.domain.values.errors import Corrupt
 from mnemolog.projections.redis_store.client import Client, Wire, keys_like
-from mnemolog.projections.redis_store.plan import MARK, fields, place
+from mnemolog.projections.redis_store.packing import unpack_fields, unpack_member, unpack_places
 from mnemolog.projections.redis_store.versions import DISCARDED, Following, parse_checkpoint
 
 _STEP = 500
@@ -37,14 +37,10 @@ class RedisDump:
         """Yield rows with their places."""
         names = await self._versions.names(partition)
         async for keys in self._keys(names.rows, None if only is None else [names.row(key) for key in only]):
-            found = await self._wire.ask(*(("HGETALL", key) for key in keys))
-            for key, reply in zip(keys, found, strict=True):
-                row = fields(reply)
+            (found,) = await self._wire.ask(("MGET", *keys))
+            for key, row in zip(keys, found, strict=True):
                 if row is not None:
-                    told = dict(zip(reply[::2], reply[1::2], strict=True))
-                    marks = json.loads(told.get(MARK) or b"{}")
-                    places = {family: (index, score) for family, (index, score) in marks.items()}
-                    yield StoredRow(key.removeprefix(names.rows.encode()).decode(), row, places)
+                    yield _parse_row(key.removeprefix(names.rows.encode()).decode(), row)
 
     async def indexes(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredIndex]:
         """Yield indexes with their members. A sorted set knows its own size."""
@@ -56,18 +52,10 @@ class RedisDump:
                 if reply:
                     # Every score must be 0: another one would change the order in which pages are read.
                     members = [
-                        place(m) if float(score) == 0 else (0, "?") for m, score in zip(*[iter(reply)] * 2, strict=True)
+                        unpack_member(m) if float(score) == 0 else (0, "?")
+                        for m, score in zip(*[iter(reply)] * 2, strict=True)
                     ]
                     yield StoredIndex(key.removeprefix(prefix.encode()).decode(), members, len(members))
-
-    async def others(self, partition: int) -> int:
-        """Return how many keys of the partition are neither rows, indexes nor the checkpoint."""
-        names = await self._versions.names(partition)
-        known = (names.rows.encode(), names.index("").encode())
-        count = 0
-        async for keys in self._keys(names.prefix, None):
-            count += sum(not key.startswith(known) and key != names.checkpoint.encode() for key in keys)
-        return count
 
     async def close(self) -> None:
         """Close every connection."""
@@ -80,3 +68,10 @@ class RedisDump:
             return
         async for keys in keys_like(self._wire, prefix):
             yield keys
+
+
+def _parse_row(key: str, row: bytes) -> StoredRow:
+    try:
+        return StoredRow(key, unpack_fields(row), unpack_places(row))
+    except Corrupt:
+        return StoredRow(key, {}, {})  # the comparison names it

@@ -1,31 +1,32 @@
 """Turn the changes of a batch into the fewest Redis commands: what is written twice is written once.
 
-1. A row is a hash: its fields as JSON texts, and its places under `MARK`, which cannot be the name of a field.
-2. An index is a sorted set in which every score is 0. A member is the rank's score (8 bytes, big-endian, offset by
-   2^63) followed by the row's key. Redis sorts members by their bytes, so 64-bit scores are exact, the order is that of
-   (score, key), and a page can start after any member, whatever has changed before it.
-3. An index without members does not exist in Redis: its name, which may contain callers' texts, goes with its last row.
-4. `Drop` deletes the hash and its members in the indexes. The files of Redis contain the row until they are rewritten,
+1. A row is a string, and an index a sorted set in which every score is 0 (`packing.py`). A page can start after any
+   member, whatever has changed before it.
+2. One more sorted set, the directory, has the names of all indexes. A name may contain callers' texts, so it goes with
+   the last row of its index.
+3. `Drop` deletes the row and its members in the indexes. The files of Redis contain the row until they are rewritten,
    which `files.py` takes care of.
 """
 
 from __future__ import annotations
 
-import json
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
-from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
+from mnemolog.domain.values.view_ops import Append, Drop, Op, Put, Rank, Rescore, RowOp, Unrank
 from mnemolog.projections.redis_store.client import RedisCommand
+from mnemolog.projections.redis_store.packing import (
+    Places,
+    pack_key,
+    pack_member,
+    pack_row,
+    unpack_fields,
+    unpack_places,
+)
 
-MARK = b"\xff"
-_ZERO = 1 << 63
-_SCORE = 8
 _ARGUMENTS = 1000
-
-Places = dict[str, tuple[str, int]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +52,11 @@ class Names:
         """The common prefix of the keys of rows."""
         return self.prefix + "r:"
 
+    @property
+    def directory(self) -> str:
+        """The key of the set of all indexes' names."""
+        return self.prefix + "indexes"
+
     def row(self, key: str) -> str:
         """Return the key of a row."""
         return self.rows + key
@@ -59,86 +65,81 @@ class Names:
         """Return the key of an index."""
         return f"{self.prefix}i:{name}"
 
-
-def member(score: int, key: bytes) -> bytes:
-    """Return the member of an index for a score and a row's key. Raises ValueError if the score exceeds 64 bits."""
-    if not -_ZERO <= score < _ZERO:
-        message = f"a score must fit in 64 bits, {score} does not"
-        raise ValueError(message)
-    return (score + _ZERO).to_bytes(_SCORE, "big") + key
-
-
-def place(member: bytes) -> tuple[int, str]:
-    """Return the score and the key of a member."""
-    return int.from_bytes(member[:_SCORE], "big") - _ZERO, member[_SCORE:].decode()
-
-
-def fields(reply: Mapping[bytes, bytes] | Sequence[bytes]) -> dict[str, Any] | None:
-    """Parse the reply to HGETALL; return None if the row does not exist."""
-    found = reply if isinstance(reply, Mapping) else dict(zip(reply[::2], reply[1::2], strict=True))
-    if not found:
-        return None
-    told = [(name.decode(), text) for name, text in found.items() if name != MARK]
-    values = canonical_json.reread(b"[" + b",".join(text for _, text in told) + b"]")
-    return dict(zip((name for name, _ in told), values, strict=True))
-
-
-def ranked(ops: Sequence[Op]) -> list[str]:
-    """Return the keys of the rows whose current places a plan needs."""
-    return list(dict.fromkeys(op.key for op in ops if not (isinstance(op, Put) and op.fields)))
+    def offsets(self, name: str) -> str:
+        """Return the key of a list of fact offsets."""
+        return f"{self.prefix}o:{name}"
 
 
 @dataclass(slots=True)
 class _Row:
+    """A row during a batch; `fields` is None while it does not exist."""
+
+    fields: dict[str, Any] | None
     places: Places
     before: Places
-    fields: dict[str, str | bytes] = field(default_factory=dict)
-    dropped: bool = False
-    made: bool = False
 
 
 class Plan:
     """The combined changes of a batch, row by row. Raises ValueError or TypeError for values that cannot be stored."""
 
-    def __init__(self, ops: Sequence[Op], marks: Mapping[str, bytes | None]) -> None:
-        """`marks` are the current values under `MARK` of the rows that `ranked` names."""
-        self._rows: dict[str, _Row] = {}
+    def __init__(self, ops: Sequence[Op], stored: Mapping[str, bytes | None], start: int) -> None:
+        """`stored` has every row that the operations name. Fact offsets below `start` are in their lists already."""
+        self._rows = {key: _load(row) for key, row in stored.items()}
+        self._appended: dict[str, list[int]] = defaultdict(list)
         for op in ops:
-            row = self._rows.get(op.key)
-            if row is None:
-                before = _places(marks.get(op.key))
-                row = self._rows[op.key] = _Row(dict(before), before)
-            _fold(row, op)
-
-    def commands(self, names: Names) -> Iterator[RedisCommand]:
-        """Yield the commands: for dropped rows, for changed rows, then for each index."""
-        leave: dict[str, list[bytes]] = {}
-        enter: dict[str, list[bytes]] = {}
-        rows = names.rows
-        gone = [rows + key for key, row in self._rows.items() if row.dropped]
-        yield from (("UNLINK", *part) for part in _parts(gone))
+            if isinstance(op, Append):
+                self._appended[op.key] += [offset for offset in op.offsets if offset >= start]
+            else:
+                _fold(self._rows[op.key], op)
+        self._leaving: dict[str, list[bytes]] = defaultdict(list)
+        self._entering: dict[str, list[bytes]] = defaultdict(list)
         for key, row in self._rows.items():
-            if change := _change(row):
-                yield ("HSET", rows + key, *change)
-            name = key.encode()
-            left = row.before.values() if row.before else ()
-            for index, score in set(left).difference(row.places.values()) if left else ():
-                leave.setdefault(index, []).append(member(score, name))
-            for index, score in set(row.places.values()).difference(left) if left else row.places.values():
-                enter.setdefault(index, []).extend((b"0", member(score, name)))
-        for index, members in leave.items():
-            yield from (("ZREM", names.index(index), *part) for part in _parts(members))
-        for index, members in enter.items():
-            yield from (("ZADD", names.index(index), *part) for part in _parts(members))
+            packed, before, after = pack_key(key), set(row.before.values()), set(row.places.values())
+            for index, score in before - after:
+                self._leaving[index].append(pack_member(score, packed))
+            for index, score in after - before:
+                self._entering[index] += (b"0", pack_member(score, packed))
+
+    @property
+    def shrinking(self) -> list[str]:
+        """The indexes that may lose their last member."""
+        return [index for index in self._leaving if index not in self._entering]
+
+    def commands(self, names: Names, sizes: Mapping[str, int]) -> Iterator[RedisCommand]:
+        """Yield the commands. `sizes` are the current ones of the `shrinking` indexes."""
+        prefix = names.rows
+        dropped, written = list[str](), list[str | bytes]()
+        for key, row in self._rows.items():
+            if row.fields is None:
+                dropped.append(prefix + key)
+            else:
+                written += (prefix + key, pack_row(row.fields, row.places))
+        yield from _split(("UNLINK",), dropped)
+        yield from _split(("MSET",), written)
+        for index, members in self._leaving.items():
+            yield from _split(("ZREM", names.index(index)), members)
+        for index, members in self._entering.items():
+            yield from _split(("ZADD", names.index(index)), members)
+        emptied = [index for index, size in sizes.items() if size <= len(self._leaving[index])]
+        yield from _split(("ZREM", names.directory), emptied)
+        yield from _split(("ZADD", names.directory), [part for index in self._entering for part in ("0", index)])
+        for name, offsets in self._appended.items():
+            yield from _split(("RPUSH", names.offsets(name)), offsets)
 
 
-def _fold(row: _Row, op: Op) -> None:
+def _load(stored: bytes | None) -> _Row:
+    if stored is None:
+        return _Row(None, {}, {})
+    places = unpack_places(stored)
+    return _Row(unpack_fields(stored), dict(places), places)
+
+
+def _fold(row: _Row, op: RowOp) -> None:
     match op:
         case Put(_, values):
-            row.made = True
-            row.fields |= {name: _text(value) for name, value in values.items()}
+            row.fields = {**(row.fields or {}), **values}
         case Rank(_, family, index, score):
-            row.made = True
+            row.fields = row.fields or {}
             row.places[family] = (index, score)
         case Rescore(_, family, score):
             if family in row.places:
@@ -146,32 +147,10 @@ def _fold(row: _Row, op: Op) -> None:
         case Unrank(_, family):
             row.places.pop(family, None)
         case Drop():
-            row.fields.clear()
+            row.fields = None
             row.places.clear()
-            row.dropped, row.made = True, False
 
 
-def _change(row: _Row) -> list[str | bytes]:
-    """Return the fields to set, and the mark if the places changed or the row would otherwise be empty."""
-    change: list[str | bytes] = [text for pair in row.fields.items() for text in pair]
-    moved = bool(row.places) if row.dropped else row.places != row.before
-    if moved or (row.made and not change and not row.places):
-        change += [MARK, canonical_json.plain(row.places) if row.places else b""]
-    return change
-
-
-def _text(value: Any) -> str | bytes:
-    """Return a value's JSON text. The most frequent types are handled first, without the encoder."""
-    if value is None:
-        return "null"
-    if type(value) is int:
-        return str(value)
-    return canonical_json.plain(value) if type(value) is str else canonical_json.dumps(value)
-
-
-def _places(mark: bytes | None) -> Places:
-    return {family: (index, score) for family, (index, score) in json.loads(mark).items()} if mark else {}
-
-
-def _parts(arguments: Sequence[Any]) -> Iterator[Sequence[Any]]:
-    return (arguments[at : at + _ARGUMENTS] for at in range(0, len(arguments), _ARGUMENTS))
+def _split(command: RedisCommand, arguments: Sequence[str | bytes | int]) -> Iterator[RedisCommand]:
+    """Yield the command as often as its arguments need; not at all if there are none."""
+    return ((*command, *arguments[at : at + _ARGUMENTS]) for at in range(0, len(arguments), _ARGUMENTS))

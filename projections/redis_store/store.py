@@ -12,9 +12,7 @@
    shorten nor repeat them.
 4. A store follows the live version of the views, partition by partition, unless it is pinned to one (`versions.py`).
 
-Reads are short Lua scripts that return the checkpoint together with the data in one round trip, from a single state
-between two batches. They write nothing. Keys that are not declared in `KEYS` are rows of the same partition, so in the
-same slot. A long scan is split into steps of limited size, so that it blocks nobody.
+Reads are short scripts (`scripts.py`). A long one is split into steps of limited size, so that it blocks nobody.
 """
 
 from __future__ import annotations
@@ -22,80 +20,21 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Literal
 
-from mnemolog.domain.ports.storage import Applied, Checkpoint, Match, Row
+from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.view_ops import Drop, Op
+from mnemolog.domain.values.view_ops import Append, Drop, Op
 from mnemolog.projections.redis_store import versions as redis_discard
-from mnemolog.projections.redis_store.client import Client, Link, Moved, Script, Wire, keys_like
+from mnemolog.projections.redis_store.client import Client, Link, Moved, Wire
 from mnemolog.projections.redis_store.fitness import Fitness
-from mnemolog.projections.redis_store.plan import MARK, Names, Plan, fields, member, place, ranked
+from mnemolog.projections.redis_store.packing import pack_key, pack_member, pack_name, unpack_fields, unpack_member
+from mnemolog.projections.redis_store.plan import Names, Plan
+from mnemolog.projections.redis_store.scripts import COUNT, NAMES, OFFSETS, PAGE, ROWS
 from mnemolog.projections.redis_store.versions import Following, parse_checkpoint, text_of
 from mnemolog.projections.stores.matching import fits, trace
-
-ROWS = Script("""
-local found = {redis.call('GET', KEYS[1])}
-for n = 2, #KEYS do found[n] = redis.call('HGETALL', KEYS[n]) end
-return found
-""")
-"""KEYS checkpoint, rows -> checkpoint, the rows' fields."""
-
-COUNT = Script("return {redis.call('GET', KEYS[1]), redis.call('ZCARD', KEYS[2])}")
-"""KEYS checkpoint, index -> checkpoint, members."""
-
-MARKS = Script("""
-local found = {}
-for n = 2, #KEYS do found[n - 1] = redis.call('HGET', KEYS[n], ARGV[1]) end
-return found
-""")
-"""KEYS checkpoint, rows; ARGV field -> this field of each row."""
-
-SCAN = Script("""
-local at, whole, bytes, matches = redis.call('GET', KEYS[1]), ARGV[2] == 'rows', tonumber(ARGV[3]), tonumber(ARGV[4])
-local members = redis.call('ZRANGE', KEYS[2], unpack(ARGV, 5 + 3 * matches))
-local seen, sure, found, lost = 0, 0, {}, 0
-for n, member in ipairs(members) do
-  local row, fits, exact = ARGV[1] .. string.sub(member, 9), true, true
-  for m = 5, 4 + 3 * matches, 3 do
-    local text = redis.call('HGET', row, ARGV[m])
-    fits = text and true
-    if not text then lost = lost + 1 - redis.call('EXISTS', row) end
-    if fits then
-      bytes = bytes - #text
-      if ARGV[m + 1] == 'equals' then
-        fits = text == ARGV[m + 2]
-      else
-        fits = string.find(text, ARGV[m + 2], 1, true) ~= nil
-        exact = exact and string.byte(text) == 34 and string.find(text, '\\\\', 1, true) == nil
-      end
-    end
-    if not fits then break end
-  end
-  seen = n
-  if fits and exact and not whole then
-    sure = sure + 1
-  elseif fits then
-    local fields = redis.call('HGETALL', row)
-    found[#found + 1] = member
-    found[#found + 1] = fields
-    for _, text in ipairs(fields) do bytes = bytes - #text end
-  end
-  if bytes < 0 then break end
-end
-return {at, #members, seen, seen > 0 and members[seen] or '', sure, found, lost}
-""")
-"""One step through an index.
-
-KEYS checkpoint, index; ARGV what keys of rows begin with, `rows` or `count`, bytes to look at, number of matches, their
-fields, hows and JSON texts, then ZRANGE's own arguments -> checkpoint, members in reach, members seen, the last of
-these, how many certainly fit (`count` only), members and fields of rows that fit or, with `count`, may fit: JSON
-escapes may look like text, and only a text without any is told here; and how many members have no row: none, unless
-Redis has evicted some.
-"""
 
 _STEP = 500
 _STEP_BYTES = 1 << 20
 _ATTEMPTS = 10
-_NO_MORE = 1 << 53
 
 
 class RedisStore:
@@ -132,7 +71,7 @@ class RedisStore:
         """Apply the changes of a batch and its checkpoint in one transaction.
 
         1. Watch and read the checkpoint. If the partition has moved to another version, start again there.
-        2. Read the places of the affected rows, and combine the changes of the batch.
+        2. Read the affected rows, and combine the changes of the batch.
         3. Write them with the new checkpoint. If another projector has moved the checkpoint meanwhile, start again.
         """
         drops = self._dropping if any(isinstance(op, Drop) for op in ops) else None
@@ -160,7 +99,8 @@ class RedisStore:
                 lost = stored is None and names != sure
                 answer = None if lost or isinstance(stored, str) else _verdict(stored, follows, checkpoint)
                 if answer == "applied":
-                    if await _written(link, names, ops, checkpoint):
+                    start = stored.offset if isinstance(stored, Checkpoint) else 0
+                    if await _write(link, names, ops, start, checkpoint):
                         self.expect(partition, checkpoint.offset)
                         return "applied"
                     continue
@@ -206,7 +146,7 @@ class RedisStore:
             return await self._wire.run(ROWS, [names.checkpoint, *map(names.row, keys)])
 
         _, found = await self._read(partition, ask)
-        return [fields(row) for row in found]
+        return [None if row is None else unpack_fields(row) for row in found]
 
     async def page(
         self,
@@ -226,7 +166,7 @@ class RedisStore:
         scan = _Scan(self, partition, index, "rows", matches, newest_first=newest_first, after=after)
         while not scan.done and (end is None or len(found) < end):
             some = await scan.step(cut, None if end is None or matches else end - len(found))
-            found += [(*place(member), row) for member, row in some]
+            found += [(*unpack_member(member), row) for member, row in some]
         return found[skip - cut : end]
 
     async def count(self, partition: int, index: str, matches: Sequence[Match] = ()) -> int:
@@ -244,19 +184,35 @@ class RedisStore:
         _, (size,) = await self._read(partition, ask)
         return int(size)
 
-    async def names(self, partition: int, beginning: str) -> Sequence[tuple[str, int]]:
-        """Return the name and size of each index whose name begins like this.
-
-        Redis walks through all its keys for this, so it is for operators and auditors, not for frequent requests.
-        """
-        await self.reached(partition)
-        prefix = (await self._versions.names(partition)).index("")
+    async def names(
+        self, partition: int, beginning: str, *, after: str = "", limit: int | None = None
+    ) -> Sequence[tuple[str, int]]:
+        """Return the name and size of indexes whose names begin with a text, by name, from after the name `after`."""
         found: list[tuple[str, int]] = []
-        async for keys in keys_like(self._wire, prefix + beginning):
-            sizes = await self._wire.ask(*(("ZCARD", key) for key in keys))
-            named = (key.removeprefix(prefix.encode()).decode() for key in keys)
-            found += [(name, int(size)) for name, size in zip(named, sizes, strict=True) if size]
-        return found
+
+        async def ask(names: Names) -> Any:
+            last = found[-1][0] if found else after
+            low, high = f"({last}" if last >= beginning else f"[{beginning}", b"(%b\xff" % beginning.encode()
+            most = _STEP if limit is None else min(_STEP, limit - len(found))
+            return await self._wire.run(NAMES, [names.checkpoint, names.directory], names.index(""), low, high, most)
+
+        while True:
+            _, (page, sizes) = await self._read(partition, ask)
+            found += [(name.decode(), size) for name, size in zip(page, sizes, strict=True)]
+            if len(page) < _STEP:
+                return found
+
+    async def offsets(
+        self, partition: int, name: str, *, limit: int, start: int = 0, below: int = NO_END, last: bool = False
+    ) -> Sequence[int]:
+        """Return the first or `last` offsets of a list that are in a range, in rising order."""
+
+        async def ask(names: Names) -> Any:
+            keys = [names.checkpoint, names.offsets(name)]
+            return await self._wire.run(OFFSETS, keys, start, below, limit, "last" if last else "first")
+
+        _, (found,) = await self._read(partition, ask)
+        return [int(offset) for offset in found]
 
     async def close(self) -> None:
         """Close every connection."""
@@ -311,14 +267,14 @@ class _Scan:
         self._what = what
         self._matches = matches
         self._reverse = newest_first
-        self._last = None if after is None else member(after[0], after[1].encode())
+        self._last = None if after is None else pack_member(after[0], pack_key(after[1]))
         self.sure = 0
         self.done = False
 
     async def step(self, skip: int, limit: int | None) -> list[tuple[bytes, Row]]:
         """Return the matching rows among the next members: first from rank `skip` on, later after the last member."""
         reach = _STEP if limit is None else min(limit, _STEP)
-        skip = min(skip, _NO_MORE)
+        skip = min(skip, NO_END)
         reverse = ("REV",) if self._reverse else ()
         way: tuple[str | bytes | int, ...]
         if self._last is None:
@@ -326,27 +282,27 @@ class _Scan:
         else:
             ends = (b"(" + self._last, b"-" if self._reverse else b"+")
             way = (*ends, "BYLEX", *reverse, "LIMIT", 0, reach)
-        wanted = [part for match in self._matches for part in (match.field, match.how, trace(match))]
+        wanted = [part for match in self._matches for part in (pack_name(match.field), match.how, trace(match))]
 
         async def ask(names: Names) -> Any:
             keys = [names.checkpoint, names.index(self._index)]
             # A condition on metadata needs the parsed JSON, so the rows must be read.
             what = "rows" if any(match.condition for match in self._matches) else self._what
             budget = (what, _STEP_BYTES, len(self._matches))
-            return await self._store._wire.run(SCAN, keys, names.rows, *budget, *wanted, *way)  # noqa: SLF001
+            return await self._store._wire.run(PAGE, keys, names.rows, *budget, *wanted, *way)  # noqa: SLF001
 
         _, (members, seen, last, sure, found, lost) = await self._store._read(self._partition, ask)  # noqa: SLF001
         self._last = last
         self.done = seen == members < reach
         self.sure += sure
-        rows = [(member, fields(row)) for member, row in zip(found[::2], found[1::2], strict=True)]
-        if lost or any(row is None for _, row in rows):
+        rows = [(member, unpack_fields(row)) for member, row in zip(found[::2], found[1::2], strict=True)]
+        if lost:
             message = (
                 f"rows of partition {self._partition} are missing in Redis, but its indexes have them: did it evict"
                 " keys, or did somebody delete them? mnemolog projections rebuild restores them"
             )
             raise Unavailable(message)
-        return [(member, row) for member, row in rows if row is not None and fits(row, self._matches)]
+        return [(member, row) for member, row in rows if fits(row, self._matches)]
 
 
 def _verdict(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint) -> Applied:
@@ -355,15 +311,19 @@ def _verdict(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint) ->
     return "behind" if (stored.offset if stored else 0) < follows else "applied"
 
 
-async def _written(link: Link, names: Names, ops: Sequence[Op], checkpoint: Checkpoint) -> bool:
-    """Combine and write a batch; return False if the checkpoint has changed since it was watched."""
-    keys = ranked(ops)
-    marks: dict[str, bytes | None] = {}
+async def _write(link: Link, names: Names, ops: Sequence[Op], start: int, checkpoint: Checkpoint) -> bool:
+    """Combine and write a batch; return False if the checkpoint has changed since it was watched at offset `start`."""
+    keys = list(dict.fromkeys(op.key for op in ops if not isinstance(op, Append)))
+    dropped = {op.key for op in ops if isinstance(op, Drop)}
+    stored: dict[str, bytes | None] = dict.fromkeys(keys)
     for at in range(0, len(keys), _STEP):
         some = keys[at : at + _STEP]
-        found = await link.run(MARKS, [names.checkpoint, *map(names.row, some)], MARK)
-        marks |= zip(some, found, strict=True)
-    commands = list(Plan(ops, marks).commands(names))
+        parts = ["places" if key in dropped else "all" for key in some]
+        _, *found = await link.run(ROWS, [names.checkpoint, *map(names.row, some)], *parts)
+        stored |= zip(some, found, strict=False)  # none if the checkpoint has changed: then nothing is written
+    plan = Plan(ops, stored, start)
+    sizes = await link.ask(*(("ZCARD", names.index(index)) for index in plan.shrinking))
+    commands = list(plan.commands(names, dict(zip(plan.shrinking, sizes, strict=True))))
     return await link.transaction([*commands, ("SET", names.checkpoint, text_of(checkpoint))]) is not None
 
 

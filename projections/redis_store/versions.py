@@ -18,6 +18,7 @@ Discarded views (`discard`, `remove`) are refused at once, and deleted by the pr
 1. The checkpoint marks them as discarded, so readers are refused as if the partition had been lost.
 2. The first new batch is written after the last old key is deleted, even if a projector was interrupted in between.
 3. Keys are deleted in transactions that watch the checkpoint, so a late process never deletes new data.
+4. A checkpoint ends with the `VERSION` of the views. Those of an earlier release count as discarded.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START, Position
 from mnemolog.projections.redis_store.client import Link, Script, Wire
 from mnemolog.projections.redis_store.plan import Names
+from mnemolog.projections.views import VERSION
 
 SECONDS = 30.0
 _RENEWALS = 3
@@ -84,16 +86,18 @@ async def leased(wire: Wire, key: str, name: str, what: str, seconds: float = SE
 
 FIRST = "1"
 _MOVED = "moved "
+CURRENT = f" v{VERSION}"
+"""How the checkpoints of this release end."""
 _STEP = 500
 
 
 def text_of(checkpoint: Checkpoint) -> str:
     """Return a checkpoint as it is stored."""
-    return f"{checkpoint.offset} {checkpoint.position}"
+    return f"{checkpoint.offset} {checkpoint.position}{'' if checkpoint == DISCARDED else CURRENT}"
 
 
 def parse_checkpoint(text: bytes | None) -> Checkpoint | str | None:
-    """Parse a stored checkpoint.
+    """Parse a stored checkpoint. Raises Unavailable if a later release has written it.
 
     Return None if there is none, or the name of the version that the partition has moved to.
     """
@@ -102,7 +106,13 @@ def parse_checkpoint(text: bytes | None) -> Checkpoint | str | None:
     said = text.decode()
     if said.startswith(_MOVED):
         return said.removeprefix(_MOVED)
-    offset, position = said.split(" ")
+    reached, _, version = said.partition(" v")
+    if int(version or 0) > VERSION:
+        message = "the views in Redis were made by a later release of mnemolog: update this process"
+        raise Unavailable(message)
+    if not said.endswith(CURRENT):
+        return DISCARDED
+    offset, position = reached.split(" ")
     return Checkpoint(int(offset), Position.parse(position))
 
 
@@ -235,8 +245,10 @@ async def remove(link: Link, names: Names) -> None:
         # SCAN before WATCH: some services refuse it while a key is watched. The transaction checks the result anyway.
         (cursor, keys), _, text = await link.ask(scan, ("WATCH", mark), ("GET", mark))
         last = cursor == b"0"
-        gone = [key for key in keys if key != mark] + [mark] * last
+        gone = [("UNLINK", key) for key in [key for key in keys if key != mark] + [mark] * last]
         here = parse_checkpoint(text) == DISCARDED
-        done = await link.transaction([("UNLINK", key) for key in gone] if here else [])
+        # Readers of an earlier release trust their own checkpoint, so it must go with the first of their keys.
+        refuse = [] if text == text_of(DISCARDED).encode() else [("SET", mark, text_of(DISCARDED))]
+        done = await link.transaction([*refuse, *gone] if here else [])
         if last or not here or done is None:
             return

@@ -1,7 +1,7 @@
 """The embedded store: rows and indexes of partition 0 in SQLite, usually in the same file as the log.
 
 1. A batch and its checkpoint are one transaction. It is not flushed to disk: what is lost is projected again.
-2. An index has its size, so counting is O(1). A place has the row's key, so pages are ordered by (score, key).
+2. An index has its size, so counting is O(1). Places name rows by number; only ties are sorted by key.
 3. Small reads run on the caller's thread, as switching threads would cost more; others run on a thread of their own.
    Each thread has its own connection, and readers see only committed batches.
 4. Each row has a checksum (`sqlite_batch`). A row that was edited by hand is refused, never served;
@@ -18,31 +18,31 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from itertools import islice
+from itertools import islice, takewhile
 from typing import TypeVar
 
-from mnemolog.domain.ports.storage import Applied, Checkpoint, Match, Row
+from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row
 from mnemolog.domain.values.errors import Edited, Unavailable
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Op
 from mnemolog.projections.stores.matching import fits, trace
 from mnemolog.projections.stores.row_cache import RowCache
-from mnemolog.projections.stores.sqlite_batch import AlteredRow, Batch, checked, each
+from mnemolog.projections.stores.sqlite_batch import AlteredRow, Batch, checked, each, list_number
+from mnemolog.projections.views import VERSION
 
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS view_rows (id INTEGER PRIMARY KEY, key TEXT UNIQUE, fields TEXT, checksum INTEGER);
 CREATE TABLE IF NOT EXISTS view_indexes (id INTEGER PRIMARY KEY, name TEXT UNIQUE, size INTEGER);
-CREATE TABLE IF NOT EXISTS view_places ("index" INTEGER, score INTEGER, key TEXT, "row" INTEGER, family TEXT,
-    PRIMARY KEY ("index", score, key)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS view_places ("index" INTEGER, score INTEGER, "row" INTEGER, family TEXT,
+    PRIMARY KEY ("index", score, "row")) WITHOUT ROWID;
 CREATE UNIQUE INDEX IF NOT EXISTS view_places_row ON view_places ("row", family);
+CREATE TABLE IF NOT EXISTS view_offsets (list INTEGER, "offset" INTEGER, PRIMARY KEY (list, "offset")) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS view_meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID;
 """
-VERSION = "7"
-"""The version of the views. Rows of another version are deleted, and projected again from the log."""
-
 _DISTRUSTED = "distrusted"
 _MAX = (1 << 63) - 1
 _FEW = 16
+_FEW_NAMES = 200
 _T = TypeVar("_T")
 
 
@@ -61,10 +61,7 @@ class SqliteStore:
         """The error if a reader found the file damaged. The process must end then, as the log is in the same file."""
         self.altered: set[str] = set()
         """The keys of rows that were refused because somebody edited them."""
-        if self._meta("version") != VERSION:
-            for table in ("rows", "indexes", "places"):
-                self._db.execute(f"DROP TABLE view_{table}")
-            self._db.executescript(_SCHEMA)
+        if self._meta("version") != str(VERSION):
             self.clear()
 
     # ---- writes ------------------------------------------------------------------------------------------------------
@@ -168,13 +165,14 @@ class SqliteStore:
         order = "DESC" if newest_first else "ASC"
         where, traces = _where(matches)
         if after is not None:
-            where = f" AND (p.score, p.key) {'<' if newest_first else '>'} (?, ?){where}"
-        behind = after or ()
+            sign = "<" if newest_first else ">"
+            where = f" AND p.score {sign}= ? AND (p.score, r.key) {sign} (?, ?){where}"
+        behind = () if after is None else (after[0], *after)
         skip, end = min(skip, _MAX), None if limit is None else skip + limit
         sql = (
-            "SELECT p.score, p.key, r.fields, r.checksum FROM view_places p CROSS JOIN view_rows r ON r.id = p.row"  # noqa: S608
+            "SELECT p.score, r.key, r.fields, r.checksum FROM view_places p CROSS JOIN view_rows r ON r.id = p.row"  # noqa: S608
             f' WHERE p."index" = (SELECT id FROM view_indexes WHERE name = ?){where}'
-            f" ORDER BY p.score {order}, p.key {order} LIMIT ? OFFSET ?"
+            f" ORDER BY p.score {order}, r.key {order} LIMIT ? OFFSET ?"
         )
 
         def entries(limit: int, skip: int, database: sqlite3.Connection) -> Iterator[tuple[int, str, Row]]:
@@ -205,23 +203,35 @@ class SqliteStore:
                 row = database.execute("SELECT size FROM view_indexes WHERE name = ?", (index,)).fetchone()
                 return int(row[0]) if row else 0
             sql = (
-                "SELECT p.key, r.fields, r.checksum FROM view_places p CROSS JOIN view_rows r ON r.id = p.row"  # noqa: S608 -- ours
+                "SELECT r.key, r.fields, r.checksum FROM view_places p CROSS JOIN view_rows r ON r.id = p.row"  # noqa: S608 -- ours
                 f' WHERE p."index" = (SELECT id FROM view_indexes WHERE name = ?){where}'
             )
             return sum(fits(checked(*row), matches) for row in database.execute(sql, (index, *traces)))
 
         return await self._answer(read, at_once=not matches)
 
-    async def names(self, partition: int, beginning: str) -> Sequence[tuple[str, int]]:
-        """Return the name and size of each index whose name begins like this."""
+    async def names(
+        self, partition: int, beginning: str, *, after: str = "", limit: int | None = None
+    ) -> Sequence[tuple[str, int]]:
+        """Return the name and size of indexes whose names begin with a text, by name, from after the name `after`."""
         del partition
-        sql = "SELECT name, size FROM view_indexes WHERE name >= ? AND name < ? AND size > 0"
-        behind = beginning[:-1] + chr(ord(beginning[-1]) + 1)
+        sql = "SELECT name, size FROM view_indexes WHERE name >= ? AND name != ? ORDER BY name"
 
         def read(database: sqlite3.Connection) -> Sequence[tuple[str, int]]:
-            return database.execute(sql, (beginning, behind)).fetchall()
+            with closing(database.execute(sql, (max(beginning, after), after))) as found:
+                return list(islice(takewhile(lambda index: index[0].startswith(beginning), found), limit))
 
-        return await self._answer(read, at_once=False)
+        return await self._answer(read, at_once=limit is not None and limit <= _FEW_NAMES)
+
+    async def offsets(
+        self, partition: int, name: str, *, limit: int, start: int = 0, below: int = NO_END, last: bool = False
+    ) -> Sequence[int]:
+        """Return the first or `last` offsets of a list that are in a range, in rising order."""
+        del partition
+        sql = 'SELECT "offset" FROM view_offsets WHERE list = ? AND "offset" >= ? AND "offset" < ? ORDER BY "offset"'
+        sql += " DESC LIMIT ?" if last else " LIMIT ?"
+        values = (list_number(name), start, below, limit)
+        return self._read(lambda database: sorted(offset for (offset,) in database.execute(sql, values)))
 
     def renew(self) -> None:
         """Delete the views if they were found to differ from the log. For the sequencing process, before it begins."""
@@ -233,9 +243,11 @@ class SqliteStore:
         if self._fresh:
             self._fresh.forget()
         self._db.execute("BEGIN IMMEDIATE")
-        for table in ("rows", "indexes", "places", "meta"):
-            self._db.execute(f"DELETE FROM view_{table}")  # noqa: S608 -- the names are this module's own
-        self._put_meta("version", VERSION)
+        for table in ("rows", "indexes", "places", "offsets", "meta"):
+            self._db.execute(f"DROP TABLE view_{table}")  # another version may have other columns
+        for statement in _SCHEMA.split(";"):  # `executescript` would commit
+            self._db.execute(statement)
+        self._put_meta("version", str(VERSION))
         self._db.execute("COMMIT")
 
     async def close(self) -> None:

@@ -15,10 +15,11 @@ import sqlite3
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from hashlib import blake2b
 from typing import Any
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
+from mnemolog.domain.values.view_ops import Append, Drop, Op, Put, Rank, Rescore, RowOp, Unrank
 
 _AT_ONCE = (1, 8, 64, 512)
 """How many values a statement asks for: few forms of it, so that they stay prepared."""
@@ -67,6 +68,11 @@ def checked(key: str, text: str, said: int | None) -> dict[str, Any]:
     return fields
 
 
+def list_number(name: str) -> int:
+    """Return what stands for a list of offsets. If two lists shared a number, their readers would only read more."""
+    return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), signed=True)
+
+
 class Batch:
     """Applies ops within the caller's transaction."""
 
@@ -81,14 +87,18 @@ class Batch:
 
     def write(self, ops: Sequence[Op]) -> None:
         """Apply ops, in order."""
-        self._load(ops)
-        for op in ops:
-            self._change(self._rows[op.key], op)
+        changes = [op for op in ops if not isinstance(op, Append)]
+        self._load(changes)
+        for change in changes:
+            self._change(self._rows[change.key], change)
         self._store()
+        lists = [(list_number(op.key), op.offsets) for op in ops if isinstance(op, Append)]
+        entries = [(number, offset) for number, offsets in lists for offset in offsets]
+        self._many("INSERT OR IGNORE INTO view_offsets VALUES (?, ?)", entries)
 
     # ---- 1. what there is --------------------------------------------------------------------------------------------
 
-    def _load(self, ops: Sequence[Op]) -> None:
+    def _load(self, ops: Sequence[RowOp]) -> None:
         self._rows = {op.key: _Touched() for op in ops}
         by_number: dict[int, _Touched] = {}
         sql = "SELECT key, id, fields, checksum FROM view_rows WHERE key IN"
@@ -109,7 +119,7 @@ class Batch:
 
     # ---- 2. what becomes of it ---------------------------------------------------------------------------------------
 
-    def _change(self, row: _Touched, op: Op) -> None:
+    def _change(self, row: _Touched, op: RowOp) -> None:
         match op:
             case Put(_, fields):
                 row.fields = _fields(row) | dict(fields)
@@ -166,14 +176,14 @@ class Batch:
                     grown[index] = grown.get(index, 0) - 1
             for family, (index, score) in row.places.items():
                 if row.stood.get(family) != (index, score):
-                    taken.append((index, score, key, row.number, family))
+                    taken.append((index, score, row.number, family))
                     grown[index] = grown.get(index, 0) + 1
         self._many('DELETE FROM view_places WHERE "row" = ? AND family = ?', left)
         self._many('DELETE FROM view_places WHERE "row" = ?', bare)
         self._many("DELETE FROM view_rows WHERE id = ?", gone)
         self._many("UPDATE view_rows SET fields = ?, checksum = ? WHERE id = ?", changed)
         self._many("INSERT INTO view_rows (id, key, fields, checksum) VALUES (?, ?, ?, ?)", fresh)
-        self._many("INSERT INTO view_places VALUES (?, ?, ?, ?, ?)", taken)
+        self._many("INSERT INTO view_places VALUES (?, ?, ?, ?)", taken)
         self._many(
             "UPDATE view_indexes SET size = size + ? WHERE id = ?", [(by, index) for index, by in grown.items() if by]
         )

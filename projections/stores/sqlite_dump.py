@@ -15,6 +15,9 @@ _PLACES = (
     'SELECT r.id, p.family, i.name, p.score FROM view_rows r JOIN view_places p ON p."row" = r.id'
     ' LEFT JOIN view_indexes i ON i.id = p."index"'
 )
+_MEMBERS = """
+SELECT p.score, coalesce(r.key, '') FROM view_places p LEFT JOIN view_rows r ON r.id = p."row" WHERE p."index" = ?
+"""
 
 
 class SqliteDump:
@@ -60,7 +63,7 @@ class SqliteDump:
         if only is not None:
             found = _each(self._db, "SELECT id, name, size FROM view_indexes WHERE name = ?", only)
         for identifier, name, size in found:
-            members = self._db.execute('SELECT score, key FROM view_places WHERE "index" = ?', (identifier,))
+            members = self._db.execute(_MEMBERS, (identifier,))
             yield StoredIndex(name, members.fetchall(), size)
 
 

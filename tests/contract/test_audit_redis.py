@@ -15,9 +15,9 @@ from mnemolog.audit.verification.stores import Folded, compare
 from mnemolog.projections.projector import Projector, project
 from mnemolog.projections.redis_store import client
 from mnemolog.projections.redis_store.dump import RedisDump
-from mnemolog.projections.redis_store.plan import MARK
+from mnemolog.projections.redis_store.packing import pack_row, unpack_fields
 from tests.histories import Told
-from tests.redis_stores import Corner
+from tests.redis_stores import Corner, forged
 
 pytestmark = pytest.mark.contract
 
@@ -44,20 +44,16 @@ async def differences(told: Told, dump: RedisDump) -> Differences:
 async def changed(ask: Any, corner: Corner, dice: random.Random) -> tuple[str, bytes, bytes]:
     """Change one thing; return what was done, to which key, and what that held before."""
     (keys,) = await ask(("KEYS", f"{corner.app}:*"))
-    key = dice.choice(sorted(key for key in keys if not key.endswith(b":at")))
+    key = dice.choice(sorted(key for key in keys if b":r:" in key or b":i:" in key))
     (before,) = await ask(("DUMP", key))
     how = dice.choice(["drop", "edit", "edit", "add"])
     if how == "drop":
         await ask(("UNLINK", key))
     elif b":r:" in key:
-        (fields,) = await ask(("HGETALL", key))
-        name = dice.choice(sorted(fields[::2]))
-        if how == "add":
-            await ask(("HSET", key, "more", "1"))
-        elif name == MARK:
-            await ask(("HDEL", key, MARK))
-        else:
-            await ask(("HSET", key, name, '"edited"'))
+        (row,) = await ask(("GET", key))
+        fields = unpack_fields(row)
+        edits = [forged(row, **{dice.choice(sorted(fields)): "edited"}), pack_row(fields, {"f": ("i", 1)}), b"noise"]
+        await ask(("SET", key, forged(row, more=1) if how == "add" else dice.choice(edits)))
     else:
         (members,) = await ask(("ZRANGE", key, 0, -1))
         member = dice.choice(members)

@@ -21,7 +21,7 @@ from mnemolog.domain.ports.storage import Checkpoint, Match, Store
 from mnemolog.domain.values import conditions
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import Position
-from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
+from mnemolog.domain.values.view_ops import Append, Drop, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.stores import sqlite
 from mnemolog.projections.stores.matching import meeting
 from mnemolog.projections.stores.row_cache import RowCache
@@ -585,6 +585,37 @@ async def test_the_names_of_indexes_tell_whose_rows_there_are(store: Store) -> N
     await write(store, Drop("k1"), Drop("k9"))
     assert list(await store.names(0, '["m","a*b",')) == [(names[0], 1)]
     assert list(await store.names(0, '["x",')) == []
+
+
+@story
+async def test_names_come_in_order_and_in_pages(store):
+    names = sorted({f"p{text}" for text in TEXTS} | {f"p{n}" for n in range(600)} | {"p\U0010ffff"})
+    await write(store, *(Rank(name, "f", name, 0) for name in ["o", *names, "q"]))
+    for after in ("", "p", "p17", "pNUL", "q"):
+        for limit in (None, 1, 500, 501):
+            expected = [(name, 1) for name in names if name > after][:limit]
+            assert await store.names(0, "p", after=after, limit=limit) == expected
+    assert await store.names(0, "p\U0010ffff") == [("p\U0010ffff", 1)]
+
+
+@story
+async def test_offsets_are_listed_once_and_read_by_range(store):
+    listed = [0, 3, 4, 9, 1 << 40]
+    await store.apply(0, 0, [Append("a", listed[:3]), Append("b", [1])], at(5))
+    await store.apply(0, 3, [Append("a", listed[1:])], at(1 << 41))
+    for start, below in ((0, 1 << 50), (0, 0), (1, 9), (3, 10), (5, 8), (10, 1 << 41), (1 << 41, 1 << 42)):
+        inside = [offset for offset in listed if start <= offset < below]
+        for limit in (1, 2, 9):
+            assert await store.offsets(0, "a", start=start, below=below, limit=limit) == inside[:limit]
+            assert await store.offsets(0, "a", start=start, below=below, limit=limit, last=True) == inside[-limit:]
+    assert await store.offsets(0, "none", limit=1) == []
+
+
+@story
+async def test_ties_are_ordered_by_id(store):
+    ids = [f"t/memory/{n:02x}0a0aff-0000-8000-8000-0000000000ff" for n in (0, 9, 10, 127, 128, 255)]
+    await write(store, *(op for key in reversed(ids) for op in (Put(key, {"id": key}), Rank(key, "f", "i", 255))))
+    assert await store.page(0, "i", after=(255, ids[1])) == [(255, key, {"id": key}) for key in ids[2:]]
 
 
 def whole(folder: Path) -> bytes:

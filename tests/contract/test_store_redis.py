@@ -21,7 +21,7 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.redis_store import versions
 from mnemolog.projections.redis_store.client import Link, RedisCommand, Wire, connect
-from mnemolog.projections.redis_store.plan import MARK, Names
+from mnemolog.projections.redis_store.plan import Names
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.contract.test_store import at, story, write
 from tests.doubles.store import MemoryStore
@@ -115,7 +115,7 @@ async def test_every_call_stays_in_one_slot(corner: Corner) -> None:
                 slots.setdefault(word.split(":")[2], set()).add(key_slot(word.encode()))
     writer.close()
     await writer.wait_closed()
-    assert {"HSET", "ZADD", "ZREM", "UNLINK", "WATCH", "EXEC", "HGET", "HGETALL", "ZRANGE"} <= seen
+    assert {"MSET", "ZADD", "ZREM", "UNLINK", "WATCH", "EXEC", "GET", "ZRANGE"} <= seen
     assert slots == {"{p5}": {key_slot(b"{p5}")}, "{p6}": {key_slot(b"{p6}")}}
     assert slots["{p5}"] != slots["{p6}"]
 
@@ -442,17 +442,13 @@ async def test_a_dropped_row_leaves_no_key_behind(corner: Corner) -> None:
 
 
 @story
-async def test_the_keys_of_a_row_are_only_its_fields_and_its_mark(corner: Corner) -> None:
+async def test_an_empty_row_exists(corner: Corner) -> None:
     """A row that has neither fields nor places is still a row; `Put` of nothing keeps what is there."""
     store = corner.store()
     await write(store, Put("a", {}), Put("b", {"x": 1}), Rank("b", "f", "i", 1))
     await write(store, Put("a", {}), Put("b", {}), Unrank("b", "f"))
     await write(store, Put("b", {"": 2}))
     assert await store.rows(0, ["a", "b"]) == [{}, {"x": 1, "": 2}]
-    wire = corner.wire()
-    (fields,) = await wire.ask(("HKEYS", f"{corner.app}:1:{{p0}}:r:a"))
-    assert fields == [MARK]
-    await wire.close()
     await store.close()
 
 

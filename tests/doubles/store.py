@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.storage import Applied, Checkpoint, Match, Row
-from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
+from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row
+from mnemolog.domain.values.view_ops import Append, Drop, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.stores.matching import fits
 
 
@@ -19,6 +19,7 @@ class MemoryStore:
         """Start empty."""
         self.all_rows: dict[int, dict[str, dict[str, Any]]] = {}
         self.all_places: dict[int, dict[tuple[str, str], tuple[str, int]]] = {}
+        self._lists: dict[int, dict[str, set[int]]] = {}
         self._checkpoints: dict[int, Checkpoint] = {}
 
     async def apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
@@ -32,7 +33,10 @@ class MemoryStore:
         rows = self.all_rows.setdefault(partition, {})
         places = self.all_places.setdefault(partition, {})
         for op in checked:
-            _one(rows, places, op)
+            if isinstance(op, Append):
+                self._lists.setdefault(partition, {}).setdefault(op.key, set()).update(op.offsets)
+            else:
+                _one(rows, places, op)
         self._checkpoints[partition] = checkpoint
         return "applied"
 
@@ -42,7 +46,7 @@ class MemoryStore:
 
     async def discard(self, partition: int) -> None:
         """Delete a partition's views and checkpoint."""
-        for held in (self.all_rows, self.all_places, self._checkpoints):
+        for held in (self.all_rows, self.all_places, self._lists, self._checkpoints):
             held.pop(partition, None)
 
     async def reached(self, partition: int) -> Checkpoint | None:
@@ -77,10 +81,21 @@ class MemoryStore:
         """Return the number of rows in an index that match."""
         return len(await self.page(partition, index, matches=matches))
 
-    async def names(self, partition: int, beginning: str) -> Sequence[tuple[str, int]]:
-        """Return the name and size of each index whose name begins like this."""
+    async def names(
+        self, partition: int, beginning: str, *, after: str = "", limit: int | None = None
+    ) -> Sequence[tuple[str, int]]:
+        """Return the name and size of indexes whose names begin with a text, by name, from after the name `after`."""
         places = self.all_places.get(partition, {}).values()
-        return list(Counter(name for name, _ in places if name.startswith(beginning)).items())
+        return sorted(Counter(name for name, _ in places if name.startswith(beginning) and name > after).items())[
+            :limit
+        ]
+
+    async def offsets(
+        self, partition: int, name: str, *, limit: int, start: int = 0, below: int = NO_END, last: bool = False
+    ) -> Sequence[int]:
+        """Return the first or `last` offsets of a list that are in a range, in rising order."""
+        found = sorted(offset for offset in self._lists.get(partition, {}).get(name, ()) if start <= offset < below)
+        return found[-limit:] if last else found[:limit]
 
     async def close(self) -> None:
         """Do nothing."""

@@ -29,6 +29,7 @@ from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.brokers import Kafka
+from tests.redis_stores import forged
 from tests.servers_redis import shared_redis
 from tests.system.sequencers import Sequencers
 from tests.wishes import add_memory, add_message, delete_memory
@@ -138,7 +139,7 @@ def test_a_changed_row_in_redis_is_found(
         client = redis_wire.connect(shared_redis())
         (row, *_) = await client.keys(f"{cluster.prefix}mnemolog:1:*:r:acme/memory/*")
         assert isinstance(row, bytes)
-        await client.hset(row, "content", '"forged"')
+        await client.set(row, forged(await client.get(row), content="forged"))
         await client.aclose(close_connection_pool=True)
         return str(row.decode().rpartition("/")[2])
 

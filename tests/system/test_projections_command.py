@@ -19,6 +19,7 @@ from mnemolog.runtime.data_folder import Folder, SequencingLock
 from mnemolog.runtime.process import pool
 from tests.brokers import Kafka
 from tests.killing.processes import PATIENCE, Deployment
+from tests.redis_stores import forged
 from tests.servers_redis import RedisServer
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
@@ -93,7 +94,7 @@ async def _change_rows(deployment: Deployment) -> None:
     keys = [key async for key in client.scan_iter(match=f"{deployment.app}:2:*}}:r:*")]
     assert keys
     for key in keys:
-        await client.hset(key, "changed", "1")
+        await client.set(key, forged(await client.get(key), changed=1))
     await Wire(client).close()
 
 

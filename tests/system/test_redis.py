@@ -23,7 +23,7 @@ from mnemolog.projections.redis_store.store import RedisStore
 from tests.contract.test_store_redis import same_answers, same_store
 from tests.doubles.store import MemoryStore
 from tests.histories import Told
-from tests.redis_stores import Corner
+from tests.redis_stores import Corner, forged
 from tests.servers_redis import RedisServer
 from tests.simulation.clients import TENANTS
 
@@ -258,7 +258,7 @@ async def test_a_version_that_differs_takes_over_only_when_told_to(server: Redis
     await here.project()
     row = next(key for key in await here.corner.keys("1") if ":r:" in key and "/memory/" in key)
     wire = here.corner.wire()
-    await wire.ask(("HSET", row, "content", '"forged"'))
+    await wire.ask(("SET", row, forged(*await wire.ask(("GET", row)), content="forged")))
     result = await rebuild(here).run()
     assert not result.flipped
     assert any(row.endswith(difference.removeprefix("row ")) for difference in result.differences)

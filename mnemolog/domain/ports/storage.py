@@ -82,6 +82,8 @@ class Match:
 
 
 Row = Mapping[str, Any]
+NO_END = 1 << 53
+"""More than any offset or rank, and still exact as a float."""
 
 
 class Store(Protocol):
@@ -134,8 +136,16 @@ class Store(Protocol):
         """Return the number of rows in an index. Without `matches`, the time does not depend on its size."""
         ...
 
-    async def names(self, partition: int, beginning: str) -> Sequence[tuple[str, int]]:
-        """Return the indexes whose names begin with this text, in any order, and the number of rows in each."""
+    async def names(
+        self, partition: int, beginning: str, *, after: str = "", limit: int | None = None
+    ) -> Sequence[tuple[str, int]]:
+        """Return the name and size of indexes whose names begin with a text, by name, from after the name `after`."""
+        ...
+
+    async def offsets(
+        self, partition: int, name: str, *, limit: int, start: int = 0, below: int = NO_END, last: bool = False
+    ) -> Sequence[int]:
+        """Return the first or `last` offsets of a list that are in a range, in rising order."""
         ...
 
 

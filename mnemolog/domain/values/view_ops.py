@@ -7,11 +7,12 @@ A view does not know the previous state, because neither updates nor `Erased` co
    its index, and does nothing if it is in none; updates need this because they name a memory, but not its owner.
 3. `Unrank` removes the row from a family; `Drop` deletes it, and removes it from all families.
 4. There is no increment: a count is the number of rows in an index.
+5. `Append` concerns no row: it extends a list of fact offsets (`fact_lists`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 
@@ -52,4 +53,12 @@ class Drop(NamedTuple):
     key: str
 
 
-Op = Put | Rank | Rescore | Unrank | Drop
+class Append(NamedTuple):
+    """Add the rising `offsets` of facts in this batch to the list `key`."""
+
+    key: str
+    offsets: Sequence[int]
+
+
+RowOp = Put | Rank | Rescore | Unrank | Drop
+Op = RowOp | Append

@@ -100,7 +100,9 @@ def test_an_edited_row_is_refused_and_made_anew_at_the_next_start(scene: Path, t
             await store.rows(0, [key])
         assert (await store.rows(0, [other]))[0]
         (index,) = database.execute(
-            'SELECT i.name FROM view_indexes i JOIN view_places p ON p."index" = i.id WHERE p.key = ? LIMIT 1', (key,)
+            'SELECT i.name FROM view_indexes i JOIN view_places p ON p."index" = i.id '
+            'JOIN view_rows r ON r.id = p."row" WHERE r.key = ? LIMIT 1',
+            (key,),
         ).fetchone()
         with pytest.raises(Unavailable, match=key):
             await store.page(0, index)

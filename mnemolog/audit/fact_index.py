@@ -1,0 +1,137 @@
+"""Read only the facts that a question concerns, by the lists of offsets that the store keeps (`fact_lists`).
+
+Offsets are selected on the store's event loop; the log may then be read on any other. What lies beyond the store's
+checkpoint is read whole, so views that lag make an answer slower, never wrong.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from mnemolog.audit.log_reader import About, Facts
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.values import fact_lists
+from mnemolog.domain.values.ids import partition_of
+from mnemolog.domain.values.records import READ_BYTES, FactRecord
+from mnemolog.domain.values.streams import own_id
+
+_PAGE = 10_000
+_NEAR = 8
+"""Records between two wanted ones that are read along with them, because that is faster than another request."""
+
+
+class _Listed(NamedTuple):
+    """The wanted offsets of a partition, as far as they are below `end`."""
+
+    offsets: Sequence[int]
+    end: int
+
+
+class Selection(NamedTuple):
+    """Some records of a log."""
+
+    partitions: Mapping[int, _Listed]
+
+    def reader(self, log: Facts) -> Facts:
+        """Return a log with these records, and all that are newer than the selection."""
+        return _SelectedFacts(log, self.partitions)
+
+
+class FactIndex:
+    """Finds the offsets of facts."""
+
+    def __init__(self, store: Store, partitions: int = 1) -> None:
+        """`partitions` is the store's number of partitions."""
+        self._store = store
+        self.partitions = partitions
+
+    async def streams(self, tenant: str, names: Iterable[str]) -> Selection:
+        """Select streams, by name or id, with the facts that may hide them.
+
+        An id that is not a stream's may be a message's, and selects its whole slot.
+        """
+        lists: dict[int, set[str]] = defaultdict(set)
+        for name in names:
+            if (slot := About(stream=name if "/" in name else f"{tenant}/{name}").slot) is None:
+                continue
+            partition, own = partition_of(slot, self.partitions), fact_lists.of_stream(tenant, own_id(name))
+            if "/" in name or await self._store.offsets(partition, own, limit=1):
+                lists[partition] |= {own, fact_lists.of_parents(tenant, slot)}
+            else:
+                lists[partition].add(fact_lists.of_slot(slot))
+        return await self._select(lists)
+
+    async def slots(self, slots: Iterable[int]) -> Selection:
+        """Select all records of these slots."""
+        lists: dict[int, set[str]] = defaultdict(set)
+        for slot in slots:
+            lists[partition_of(slot, self.partitions)].add(fact_lists.of_slot(slot))
+        return await self._select(lists)
+
+    async def tenant(self, tenant: str) -> Selection:
+        """Select all records of a tenant."""
+        return await self._select({partition: [fact_lists.of_tenant(tenant)] for partition in range(self.partitions)})
+
+    async def _select(self, lists: Mapping[int, Iterable[str]]) -> Selection:
+        found = {}
+        for partition, names in lists.items():
+            checkpoint = await self._store.reached(partition)
+            end = checkpoint.offset if checkpoint else 0
+            each = [await self._read_list(partition, name, end) for name in names]
+            found[partition] = _Listed(each[0] if len(each) == 1 else sorted(set().union(*each)), end)
+        return Selection(found)
+
+    async def _read_list(self, partition: int, name: str, end: int) -> Sequence[int]:
+        offsets = array("q")
+        while True:
+            start = offsets[-1] + 1 if offsets else 0
+            page = await self._store.offsets(partition, name, start=start, below=end, limit=_PAGE)
+            offsets.extend(page)
+            if len(page) < _PAGE:
+                return offsets
+
+
+class _SelectedFacts:
+    def __init__(self, log: Facts, partitions: Mapping[int, _Listed]) -> None:
+        self._log, self._partitions = log, partitions
+        self.end, self.commands, self.bounds = log.end, log.commands, log.bounds
+
+    async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
+        """Return at most `limit` selected records, from offset `start` on."""
+        if partition not in self._partitions:
+            return []
+        offsets, end = self._partitions[partition]
+        for at in range(bisect_left(offsets, start), len(offsets), limit):
+            if found := await read_at(self._log, partition, offsets[at : at + limit]):
+                return found
+        start = max(start, end)
+        return await self._log.facts(partition, start, limit) if start < await self._log.end(partition) else []
+
+
+async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequence[FactRecord]:
+    """Return the records that the log still has at these rising offsets; only the first ones if they are large."""
+    wanted, found, start, size = set(offsets), list[FactRecord](), 0, 0
+    for first, last in _runs(offsets):
+        start = max(start, first)
+        while start <= last and size < READ_BYTES:
+            page = await log.facts(partition, start, last - start + 1)
+            if not page:
+                return found
+            kept = [record for record in page if record.offset in wanted]
+            found += kept
+            size += sum(len(record.value or b"") for record in kept)
+            start = page[-1].offset + 1
+    return found
+
+
+def _runs(offsets: Sequence[int]) -> Iterator[tuple[int, int]]:
+    """Yield the first and last of each group of offsets that lie near one another."""
+    first = 0
+    for at in range(1, len(offsets) + 1):
+        if at == len(offsets) or offsets[at] - offsets[at - 1] > _NEAR:
+            yield offsets[first], offsets[at - 1]
+            first = at

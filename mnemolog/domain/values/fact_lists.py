@@ -1,0 +1,61 @@
+"""Lists of offsets that say where the facts of a stream, a slot or a tenant are in their partition.
+
+1. Projectors keep them beside the views, so that a question about the past need not read a whole partition.
+2. They are named by ids and tenants, never by a caller's text, so erasure need not reach them. Erased facts stay
+   listed: a receipt must be able to look whether the log still has them.
+3. A list may therefore have more offsets than one made from the compacted log, but never fewer.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+
+from mnemolog.domain.values.ids import parse_id, slot_in, slot_of
+from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
+from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
+from mnemolog.domain.values.view_ops import Append
+
+
+def of_stream(tenant: str, identifier: str) -> str:
+    """Return the name of the list of a stream's facts and null records. `identifier` is the end of its name."""
+    return f"stream/{tenant}/{identifier}"
+
+
+def of_slot(slot: int) -> str:
+    """Return the name of the list of a slot's facts and null records, of all tenants."""
+    return f"slot/{slot}"
+
+
+def of_tenant(tenant: str) -> str:
+    """Return the name of the list of a tenant's facts and null records."""
+    return f"tenant/{tenant}"
+
+
+def of_parents(tenant: str, slot: int) -> str:
+    """Return the name of the list of a slot's facts that may hide other streams: erasures of owners and spaces."""
+    return f"parents/{tenant}/{slot}"
+
+
+def locate(records: Iterable[FactRecord]) -> list[Append]:
+    """Return what these records add to the lists."""
+    offsets: dict[str, list[int]] = defaultdict(list)
+    for record in records:
+        if record.key != CONTROL_KEY:
+            for name in _lists_of(record):
+                offsets[name].append(record.offset)
+    return [Append(name, found) for name, found in offsets.items()]
+
+
+def _lists_of(record: FactRecord) -> Iterator[str]:
+    stream = record.key.rpartition("@")[0]  # a null record has no headers
+    tenant, identifier = tenant_of(stream), own_id(stream)
+    yield of_stream(tenant, identifier)
+    yield of_tenant(tenant)
+    if record.value is None:
+        yield of_slot(slot_in(identifier) if parse_id(identifier) else slot_of(tenant))
+        return
+    slot, kind = int(record.headers["slot"]), kind_of(stream)
+    yield of_slot(slot)
+    if kind == "owner" or (kind == "space" and ".erased." in record.headers["ce_type"]):
+        yield of_parents(tenant, slot)

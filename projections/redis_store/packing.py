@@ -1,0 +1,128 @@
+"""The bytes of rows and index members in Redis, where every byte is memory.
+
+1. A row is one string. Each field is a line: its name, a tab and its JSON text; a frequent name is one letter. Texts
+   are not compressed, so that Redis can filter by them, and an operator can search its files for erased data.
+2. After an empty line come the row's places in indexes, compressed. Only projectors and audits read them.
+3. A member of an index is the score (8 bytes, big-endian, offset by 2^63) and the row's key, of which a final UUID
+   takes 16 bytes. Redis sorts members by their bytes, so 64-bit scores are exact, and ties are ordered by key.
+
+A change to any of this needs a new `views.VERSION`.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Mapping
+from typing import Any
+
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.errors import Corrupt
+
+Places = dict[str, tuple[str, int]]
+"""A row's index and score, by family."""
+
+_FREQUENT = (
+    "id", "agent", "invoker", "group", "role", "content", "metadata", "created", "updated", "number", "ordinal",
+    "text_version", "sequence", "body", "type", "emitter",
+)  # fmt: skip
+_LETTERS = {name: bytes([ord("a") + nth]) for nth, name in enumerate(_FREQUENT)}
+_NAMES = {letter: name for name, letter in _LETTERS.items()}
+_END = b"\n\n"
+_WINDOW = -10
+"""Deflate without a header, looking back 1 KiB."""
+_DICTIONARY = (
+    rb'{"session":["[\"events\",\"],"type":["speaker":["changed":["[\"changed\",\"key\",\"memories\",\"'
+    rb'{"recent":["[\"conversations\",\"{"tenant":["[\"messages\",\"\"]",17],"agent":["[\"messages\",\"\",\"agent\",\"'
+    rb'assistant\"]",18],"invoker":["[\"messages\",\"\",\"invoker\"]],"owner":["[\"messages\",\"\",\"owner\",\"'
+    rb'],"group":["[\"messages\",\"\",\"group\",\"'
+)
+_ZERO = 1 << 63
+_SCORE = 8
+_UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_BINARY = b"\xff"
+"""Comes before the bytes of a UUID; it does not occur in UTF-8."""
+
+LUA = r"""
+local function key_of(member)
+  if #member < 25 or string.byte(member, -17) ~= 255 then return string.sub(member, 9) end
+  local uuid = '%02x%02x%02x%02x-%02x%02x-%02x%02x-%02x%02x-%02x%02x%02x%02x%02x%02x'
+  return string.sub(member, 9, -18) .. string.format(uuid, string.byte(member, -16, -1))
+end
+local function end_of_fields(row)
+  return string.find(row, '\n\n', 1, true) or 0
+end
+local function field_of(row, name)
+  local first, last = string.find(row, '\n' .. name .. '\t', 1, true)
+  if not first or first > end_of_fields(row) then return false end
+  return string.sub(row, last + 1, string.find(row, '\n', last, true) - 1)
+end
+"""
+"""Functions for scripts that read members and rows."""
+
+
+def pack_name(name: str) -> bytes:
+    """Return the name of a field as it is stored."""
+    return _LETTERS.get(name) or canonical_json.plain(name)
+
+
+def pack_row(fields: Mapping[str, Any], places: Places) -> bytes:
+    """Return a row as it is stored. Raises ValueError or TypeError for values that are not JSON."""
+    lines = b"".join([b"\n%b\t%b" % (pack_name(name), _pack_value(value)) for name, value in fields.items()])
+    deflate = zlib.compressobj(wbits=_WINDOW, memLevel=2, zdict=_DICTIONARY)
+    return lines + _END + deflate.compress(canonical_json.plain(places)) + deflate.flush()
+
+
+def unpack_fields(row: bytes) -> dict[str, Any]:
+    """Return the fields of a stored row. Raises Corrupt."""
+    try:
+        parts = row[: row.index(_END)].replace(b"\t", b"\n").split(b"\n")
+        names = [_NAMES.get(name) or canonical_json.reread(name) for name in parts[1::2]]
+        return dict(zip(names, canonical_json.reread(b"[%b]" % b",".join(parts[2::2])), strict=True))
+    except ValueError:
+        raise _unreadable() from None
+
+
+def unpack_places(row: bytes) -> Places:
+    """Return the places of a stored row. Raises Corrupt."""
+    try:
+        text = zlib.decompressobj(_WINDOW, _DICTIONARY).decompress(row.partition(_END)[2])
+        return {family: (index, score) for family, (index, score) in canonical_json.reread(text).items()}
+    except (ValueError, zlib.error):
+        raise _unreadable() from None
+
+
+def pack_key(key: str) -> bytes:
+    """Return a row's key as members contain it."""
+    if _UUID.fullmatch(key[-36:]):
+        return key[:-36].encode() + _BINARY + bytes.fromhex(key[-36:].replace("-", ""))
+    return key.encode()
+
+
+def pack_member(score: int, packed_key: bytes) -> bytes:
+    """Return a member of an index. Raises ValueError if the score exceeds 64 bits."""
+    if not -_ZERO <= score < _ZERO:
+        message = f"a score must fit in 64 bits, {score} does not"
+        raise ValueError(message)
+    return (score + _ZERO).to_bytes(_SCORE, "big") + packed_key
+
+
+def unpack_member(member: bytes) -> tuple[int, str]:
+    """Return the score and the key of a member."""
+    text, _, binary = member[_SCORE:].partition(_BINARY)
+    digits = binary.hex()
+    uuid = f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}" if binary else ""
+    return int.from_bytes(member[:_SCORE], "big") - _ZERO, text.decode() + uuid
+
+
+def _pack_value(value: Any) -> bytes:
+    """Return a value's JSON text. The most frequent types are handled first, without the encoder."""
+    if value is None:
+        return b"null"
+    if type(value) is int:
+        return b"%d" % value
+    return canonical_json.plain(value) if type(value) is str else canonical_json.dumps(value)
+
+
+def _unreadable() -> Corrupt:
+    return Corrupt("a row in Redis was changed by another program: run mnemolog projections rebuild")

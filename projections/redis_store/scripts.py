@@ -1,0 +1,98 @@
+"""The Lua scripts that read the views. They write nothing.
+
+Each returns the checkpoint together with its data, in one round trip and from a single state between two batches. Keys
+that are not declared in `KEYS` belong to the same partition, so they are in the same slot.
+"""
+
+from __future__ import annotations
+
+from mnemolog.projections.redis_store.client import Script
+from mnemolog.projections.redis_store.packing import LUA
+from mnemolog.projections.redis_store.versions import CURRENT
+
+_PRELUDE = f"""
+local at = redis.call('GET', KEYS[1])
+if at and string.sub(at, -{len(CURRENT)}) ~= '{CURRENT}' then return {{at}} end
+{LUA}"""
+"""Views of another release may have other types under the same keys: of them, only the checkpoint is read."""
+
+
+def _script(body: str) -> Script:
+    return Script(_PRELUDE + body)
+
+
+ROWS = _script("""
+local found = {at}
+for n = 2, #KEYS do
+  local row = redis.call('GET', KEYS[n])
+  found[n] = row and ARGV[n - 1] == 'places' and string.sub(row, end_of_fields(row)) or row
+end
+return found
+""")
+"""KEYS checkpoint, rows; ARGV `places` for each row whose fields are not needed -> checkpoint, rows."""
+
+COUNT = _script("return {at, redis.call('ZCARD', KEYS[2])}")
+"""KEYS checkpoint, index -> checkpoint, members."""
+
+NAMES = _script("""
+local names, sizes = redis.call('ZRANGE', KEYS[2], ARGV[2], ARGV[3], 'BYLEX', 'LIMIT', 0, ARGV[4]), {}
+for n, name in ipairs(names) do sizes[n] = redis.call('ZCARD', ARGV[1] .. name) end
+return {at, names, sizes}
+""")
+"""KEYS checkpoint, directory; ARGV what keys of indexes begin with, both bounds, limit -> checkpoint, names, sizes."""
+
+OFFSETS = _script("""
+local size, limit = redis.call('LLEN', KEYS[2]), tonumber(ARGV[3])
+local function below(rank, offset) return tonumber(redis.call('LINDEX', KEYS[2], rank)) < offset end
+local function rank_of(offset)
+  if offset == 0 or size == 0 then return 0 end
+  if below(-1, offset) then return size end
+  local low, high = 0, size - 1
+  while low < high do
+    local middle = math.floor((low + high) / 2)
+    if below(middle, offset) then low = middle + 1 else high = middle end
+  end
+  return low
+end
+local first, stop = rank_of(tonumber(ARGV[1])), rank_of(tonumber(ARGV[2]))
+if ARGV[4] == 'last' then first = math.max(first, stop - limit) else stop = math.min(stop, first + limit) end
+return {at, first < stop and redis.call('LRANGE', KEYS[2], first, stop - 1) or {}}
+""")
+"""KEYS checkpoint, list; ARGV start, below, limit, `first` or `last` -> checkpoint, offsets."""
+
+PAGE = _script(r"""
+local whole, bytes, matches = ARGV[2] == 'rows', tonumber(ARGV[3]), tonumber(ARGV[4])
+local members = redis.call('ZRANGE', KEYS[2], unpack(ARGV, 5 + 3 * matches))
+local seen, sure, found, lost = 0, 0, {}, 0
+for n, member in ipairs(members) do
+  local row = redis.call('GET', ARGV[1] .. key_of(member))
+  local fits, exact = row, true
+  if row then bytes = bytes - #row else lost = lost + 1 end
+  for m = 5, 4 + 3 * matches, 3 do
+    local text = fits and field_of(row, ARGV[m])
+    if text and ARGV[m + 1] == 'contains' then
+      fits = string.find(text, ARGV[m + 2], 1, true) ~= nil
+      exact = exact and string.byte(text) == 34 and string.find(text, '\\', 1, true) == nil
+    else
+      fits = text == ARGV[m + 2]
+    end
+  end
+  seen = n
+  if fits and exact and not whole then
+    sure = sure + 1
+  elseif fits then
+    found[#found + 1] = member
+    found[#found + 1] = row
+  end
+  if bytes < 0 then break end
+end
+return {at, #members, seen, seen > 0 and members[seen] or '', sure, found, lost}
+""")
+"""One step through an index.
+
+KEYS checkpoint, index; ARGV what keys of rows begin with, `rows` or `count`, bytes to look at, number of matches, their
+fields, hows and JSON texts, then ZRANGE's own arguments -> checkpoint, members in reach, members seen, the last of
+these, how many certainly fit (`count` only), members and rows that fit or, with `count`, may fit: JSON
+escapes may look like text, and only a text without any is told here; and how many members have no row: none, unless
+Redis has evicted some.
+"""
