@@ -1,23 +1,20 @@
-"""A publisher's connection to a mnemolog server: `POST /commands`, with a token if one is needed.
-
-It uses the standard library's client, follows no redirects and uses no proxies.
-"""
+"""A publisher's connection to a mnemolog server: `POST /commands`, with a token if one is needed."""
 
 from __future__ import annotations
 
 import base64
-import http.client
 import ipaddress
 import json
 import logging
-import ssl
 import threading
 import time
-import urllib.parse
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+import httpx2
+
+from mnemolog import http_client
 from mnemolog.producers.errors import Away, Invalid, NotAllowed, PublishError, TooLarge
 
 _SECONDS = 40.0
@@ -25,7 +22,7 @@ _SOON = 30.0
 _AGAIN = {408, 425, 429}
 _UNAUTHENTICATED, _FORBIDDEN, _TOO_LARGE, _SERVER = 401, 403, 413, 500
 _FINE = 300
-_SAID = 500
+_QUOTED = 500
 _NEAR = {"localhost", "local", "internal", "svc"}
 _log = logging.getLogger(__name__)
 
@@ -55,7 +52,7 @@ class RequestRefused(PublishError):
         self.reason = reason
 
 
-def _far(host: str) -> bool:
+def _is_remote(host: str) -> bool:
     """Return whether a host is outside this machine and network, judging only by its name or address."""
     try:
         return ipaddress.ip_address(host).is_global
@@ -68,53 +65,45 @@ class HttpServer:
 
     def __init__(self, url: str, credentials: Credentials) -> None:
         """Does not connect yet. Raises Invalid."""
-        parts = urllib.parse.urlsplit(url)
-        if not parts.hostname or parts.query or parts.fragment or parts.username:
-            message = "this is not the address of a server, such as http://127.0.0.1:8080, without a login or a query"
-            raise Invalid(message)
-        if parts.scheme != "https" and credentials != Credentials() and _far(parts.hostname):
-            _log.warning(
-                "%s is asked without TLS: who is on the way reads the credential; use https://", parts.hostname
-            )
+        try:
+            parts = http_client.parse_server_url(url)
+        except ValueError as error:
+            raise Invalid(str(error)) from None
+        if parts.scheme != "https" and credentials != Credentials() and _is_remote(parts.host):
+            _log.warning("%s is asked without TLS: who is on the way reads the credential; use https://", parts.host)
         self._url = url.rstrip("/")
-        self._path = parts.path.rstrip("/")
-        self._secure = parts.scheme == "https"
-        self._host, self._port = parts.hostname, parts.port
         self._credentials = credentials
         self._lock = threading.Lock()
-        self._connection: http.client.HTTPConnection | None = None
+        self._client = http_client.create_client(url, timeout=_SECONDS)
         self._bearer, self._until = "", 0.0
 
     def connect(self) -> None:
         """Connect now, to check that the server is there. Raises Away."""
-        with self._lock:
-            self._connection = self._connect()
-            try:
-                self._connection.connect()
-            except OSError as error:
-                self._drop()
-                raise self._away(error) from error
+        try:
+            self._client.get(f"{self._url}/health/live")  # any status will do
+        except httpx2.HTTPError as error:
+            raise self._away(error) from error
 
     def post(self, body: bytes, kind: str, *, wait: int, user: bool) -> Any:
         """Send commands; return the JSON of the response. Raises RequestRefused, or Away if a repetition may help."""
         with self._lock:
             headers = {"Content-Type": kind, "Prefer": f"wait={wait}"}
-            status, said = self._asked("/commands", body, headers | self._authorization(user=user))
+            status, answer = self._send("/commands", body, headers | self._authorization(user=user))
             if status == _UNAUTHENTICATED and self._bearer:
                 self._bearer = ""  # it may have expired, or the server's key may have changed
-                status, said = self._asked("/commands", body, headers | self._authorization(user=user))
-        return self._read(status, said)
+                status, answer = self._send("/commands", body, headers | self._authorization(user=user))
+        return self._read(status, answer)
 
     def ask(self, path: str, body: bytes) -> Any:
         """Send JSON without credentials; return the JSON of the response. Raises RequestRefused, Away."""
         with self._lock:
-            status, said = self._asked(path, body, {"Content-Type": "application/json"})
-        return self._read(status, said)
+            status, answer = self._send(path, body, {"Content-Type": "application/json"})
+        return self._read(status, answer)
 
     def close(self) -> None:
         """Close the connection."""
         with self._lock:
-            self._drop()
+            self._client.close()
 
     def _authorization(self, *, user: bool) -> dict[str, str]:
         own = self._credentials
@@ -128,58 +117,46 @@ class HttpServer:
                 "Content-Type": "application/x-www-form-urlencoded",
                 "Authorization": f"Basic {base64.b64encode(pair).decode()}",
             }
-            found = self._read(*self._asked("/oauth/token", b"grant_type=client_credentials", headers))
+            found = self._read(*self._send("/oauth/token", b"grant_type=client_credentials", headers))
             self._bearer, self._until = found["access_token"], time.monotonic() + found["expires_in"] - _SOON
         return {"Authorization": f"Bearer {self._bearer}"}
 
-    def _asked(self, path: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
+    def _send(self, path: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
         """Send a request. If the server has closed the connection, connect and try again. Raises Away."""
-        for fresh in (self._connection is None, True):
+        try:
             try:
-                connection = self._connection or self._connect()
-                self._connection = connection
-                connection.request("POST", self._path + path, body, dict(headers))
-                response = connection.getresponse()
-                return response.status, response.read()
-            except (OSError, http.client.HTTPException) as error:
-                self._drop()
-                if fresh:
-                    raise self._away(error) from error
-        raise AssertionError
+                response = self._client.post(self._url + path, content=body, headers=headers)
+            except http_client.DISCONNECTED:
+                response = self._client.post(self._url + path, content=body, headers=headers)
+        except httpx2.HTTPError as error:
+            raise self._away(error) from error
+        if response.has_redirect_location:
+            message = f"{self._url} redirects to {response.headers['location']}: name the server's final address"
+            raise RequestRefused(Invalid(message))
+        return response.status_code, response.content
 
     def _away(self, error: Exception) -> Away:
         return Away(f"{self._url} does not answer: {error!r}; look whether it runs and is reached from here")
 
-    def _connect(self) -> http.client.HTTPConnection:
-        if self._secure:
-            context = ssl.create_default_context()
-            return http.client.HTTPSConnection(self._host, self._port, timeout=_SECONDS, context=context)
-        return http.client.HTTPConnection(self._host, self._port, timeout=_SECONDS)
-
-    def _drop(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
-
-    def _read(self, status: int, said: bytes) -> Any:
+    def _read(self, status: int, answer: bytes) -> Any:
         """Return the JSON of a successful response. Raises RequestRefused or Away for others."""
         if status < _FINE:
             try:
-                return json.loads(said)
+                return json.loads(answer)
             except ValueError as error:
                 message = f"{self._url} does not answer as a mnemolog server does"
                 raise Away(message) from error
-        told = f"{self._url} answers {status}: {_sentence(said)}"
+        message = f"{self._url} answers {status}: {_read_error(answer)}"
         if status >= _SERVER or status in _AGAIN:
-            raise Away(told)
+            raise Away(message)
         if status in {_UNAUTHENTICATED, _FORBIDDEN}:
-            raise RequestRefused(NotAllowed(told))
-        raise RequestRefused(TooLarge(told) if status == _TOO_LARGE else Invalid(told))
+            raise RequestRefused(NotAllowed(message))
+        raise RequestRefused(TooLarge(message) if status == _TOO_LARGE else Invalid(message))
 
 
-def _sentence(said: bytes) -> str:
+def _read_error(answer: bytes) -> str:
     """Return the message in an error response, or the beginning of its body."""
     try:
-        return str(json.loads(said)["error"]["message"])
+        return str(json.loads(answer)["error"]["message"])
     except (ValueError, KeyError, TypeError):
-        return said[:_SAID].decode("utf-8", "replace")
+        return answer[:_QUOTED].decode("utf-8", "replace")

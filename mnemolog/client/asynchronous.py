@@ -16,7 +16,7 @@ from typing import Any, Literal, Self, TypeVar
 from mnemolog.client import requests
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.requests import ClientRequest
-from mnemolog.client.ways import Token, way
+from mnemolog.client.transport import Token, Verify, open_transport
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
 
 T = TypeVar("T")
@@ -30,15 +30,20 @@ class AsyncMemory:
     """
 
     def __init__(
-        self, where: str | os.PathLike[str] | None = None, *, token: Token | None = None, patience: float = 60.0
+        self,
+        where: str | os.PathLike[str] | None = None,
+        *,
+        token: Token | None = None,
+        patience: float = 60.0,
+        verify: Verify | None = None,
     ) -> None:
         """Open a folder, `AsyncMemory("./memory")`, or use a server, `AsyncMemory("http://…", token="…")`.
 
         If tokens expire, give a function: it is called for each request, and returns the token that is valid now. The
         defaults are in MNEMOLOG_URL and MNEMOLOG_TOKEN. While the server is unavailable, requests are repeated for
-        up to `patience` seconds. Raises FolderInUse, Invalid, Unavailable.
+        up to `patience` seconds. `verify` is a CA bundle or an SSLContext. Raises FolderInUse, Invalid, Unavailable.
         """
-        self._way = way(where, token)
+        self._transport = open_transport(where, token, verify)
         self._patience = patience
         self._answered = False
 
@@ -170,7 +175,7 @@ class AsyncMemory:
 
     async def close(self) -> None:
         """Close the folder or the connections. Writes are durable as soon as they return, even without this."""
-        await asyncio.to_thread(self._way.close)
+        await self._transport.aclose()
 
     async def __aenter__(self) -> Self:
         """Return the memory."""
@@ -196,7 +201,7 @@ class AsyncMemory:
         for tries in count():
             answer = None
             try:
-                answer = await asyncio.wrap_future(self._way.begin(request))
+                answer = await self._transport.asend(request)
                 self._answered = True
             except MemoryClosed:
                 raise

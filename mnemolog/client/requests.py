@@ -11,6 +11,7 @@ import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
+from http import HTTPStatus
 from typing import Any, Generic, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode
 
@@ -43,6 +44,7 @@ class HttpAnswer:
     status: int
     body: bytes
     retry_after: float | None = None
+    server: str = "the server"
 
 
 class AddedMany(NamedTuple):
@@ -88,7 +90,22 @@ class ClientRequest(Generic[T]):
             except (ValueError, KeyError, TypeError) as error:
                 message = f"this is no answer of a mnemolog server ({error!r}); check its address"
                 raise Unavailable(message) from error
-        raise _refusal(answer.status, _problem(answer.body))
+        problem = _problem(answer.body)
+        if answer.status == HTTPStatus.NOT_FOUND and not _is_missing_data(problem):
+            message = f"{answer.server} answers 404 for the route itself: check its address, proxies and version"
+            raise Unavailable(message)
+        raise _refusal(answer.status, problem)
+
+
+def _is_missing_data(problem: Json) -> bool:
+    """Return whether a 404 is mnemolog's word on the data. A proxy's, or one for an unknown route, says nothing."""
+    match problem:
+        case {"reason": "not-found", "status": 404}:
+            return True
+        case {"error": {"code": "404", "message": str(message)}}:  # the form of /v1
+            return message.startswith(("there is no ", "there is nothing with "))
+        case _:
+            return False
 
 
 def _refusal(status: int, said: Json) -> MnemologError:

@@ -15,7 +15,7 @@ from typing import Any, Literal, Self, TypeVar
 from mnemolog.client import requests
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.requests import ClientRequest
-from mnemolog.client.ways import Token, way
+from mnemolog.client.transport import Token, Verify, open_transport
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
 
 T = TypeVar("T")
@@ -29,15 +29,20 @@ class Memory:
     """
 
     def __init__(
-        self, where: str | os.PathLike[str] | None = None, *, token: Token | None = None, patience: float = 60.0
+        self,
+        where: str | os.PathLike[str] | None = None,
+        *,
+        token: Token | None = None,
+        patience: float = 60.0,
+        verify: Verify | None = None,
     ) -> None:
         """Open a folder, `Memory("./memory")`, or use a server, `Memory("http://…", token="…")`.
 
         If tokens expire, give a function: it is called for each request, and returns the token that is valid now. The
         defaults are in MNEMOLOG_URL and MNEMOLOG_TOKEN. While the server is unavailable, requests are repeated for
-        up to `patience` seconds. Raises FolderInUse, Invalid, Unavailable.
+        up to `patience` seconds. `verify` is a CA bundle or an SSLContext. Raises FolderInUse, Invalid, Unavailable.
         """
-        self._way = way(where, token)
+        self._transport = open_transport(where, token, verify)
         self._patience = patience
         self._answered = False
 
@@ -167,7 +172,7 @@ class Memory:
 
     def close(self) -> None:
         """Close the folder or the connections. Writes are durable as soon as they return, even without this."""
-        self._way.close()
+        self._transport.close()
 
     def __enter__(self) -> Self:
         """Return the memory."""
@@ -193,7 +198,7 @@ class Memory:
         for tries in count():
             answer = None
             try:
-                answer = self._way.send(request)
+                answer = self._transport.send(request)
                 self._answered = True
             except MemoryClosed:
                 raise

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import ssl
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
@@ -24,7 +23,7 @@ import jwt
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway.auth.oidc import ALGORITHMS, Issuer
-from mnemolog.runtime.oidc_provider import IssuerProvider, description, fetched, place
+from mnemolog.runtime.oidc_provider import IssuerProvider, fetch_description, fetch_json, get_endpoint
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import tls
 
@@ -114,7 +113,8 @@ def issuer(settings: Settings) -> Issuer | None:
     context = tls(settings, "oidc")
 
     async def fetch() -> Mapping[str, Any]:
-        return await asyncio.to_thread(_key_set, settings, context)
+        url = settings.oidc_keys or get_endpoint(await fetch_description(settings, context), "jwks_uri")
+        return await fetch_json(url, context)
 
     return Issuer(
         url=settings.oidc_issuer,
@@ -127,10 +127,3 @@ def issuer(settings: Settings) -> Issuer | None:
         scope=settings.oidc_scope,
         provider=IssuerProvider(settings, context) if settings.oidc_client else None,
     )
-
-
-def _key_set(settings: Settings, context: ssl.SSLContext) -> Mapping[str, Any]:
-    """Fetch the keys, from the URL in the settings or in the issuer's own configuration."""
-    if not settings.oidc_keys:
-        return fetched(place(description(settings, context), "jwks_uri"), context)
-    return fetched(settings.oidc_keys, context)

@@ -2,7 +2,6 @@
 
 1. Connections use TLS or stay on this machine. They have limits for time and size, and follow no redirects.
 2. The description is kept for five minutes. While there is none, it is fetched at most every `pause` seconds.
-3. Requests run in threads, so the event loop goes on.
 """
 
 from __future__ import annotations
@@ -13,12 +12,13 @@ import json
 import logging
 import ssl
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Mapping
-from typing import IO, Any
+from typing import Any
 from urllib.parse import quote_plus, urlencode
 
+import httpx2
+
+from mnemolog import http_client
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime.settings.checks import private
 from mnemolog.runtime.settings.settings import Settings
@@ -43,12 +43,12 @@ class IssuerProvider:
 
     async def address(self) -> str:
         """Return the URL of the page where people sign in. Raises Unavailable."""
-        return place(await self._description(), "authorization_endpoint")
+        return get_endpoint(await self._description(), "authorization_endpoint")
 
     async def way_out(self) -> str | None:
         """Return the URL of the page where people sign out there, or None if none is known. Never raises."""
         try:
-            url = place(await self._description(), "end_session_endpoint")
+            url = get_endpoint(await self._description(), "end_session_endpoint")
         except (Unavailable, ValueError):
             return None
         return f"{url}{'&' if '?' in url else '?'}{urlencode({'client_id': self.client})}"
@@ -64,10 +64,9 @@ class IssuerProvider:
             del form["client_id"]
             named = f"{quote_plus(self.client)}:{quote_plus(secret)}".encode()  # RFC 6749 §2.3.1
             headers["authorization"] = f"Basic {base64.b64encode(named).decode()}"
-        url = place(described, "token_endpoint")
-        request = urllib.request.Request(url, urlencode(form).encode(), headers)  # noqa: S310 -- `place` checks it
+        url = get_endpoint(described, "token_endpoint")
         try:
-            return await asyncio.to_thread(fetched, request, self._context)
+            return await fetch_json(url, self._context, form, headers)
         except (OSError, ValueError) as error:
             raise _away(error) from None
 
@@ -80,9 +79,9 @@ class IssuerProvider:
                 raise Unavailable
             self._tried = now
             try:
-                found = await asyncio.to_thread(description, self._settings, self._context)
+                found = await fetch_description(self._settings, self._context)
                 for name in ("authorization_endpoint", "token_endpoint"):
-                    place(found, name)
+                    get_endpoint(found, name)
             except (OSError, ValueError) as error:
                 raise _away(error) from None
             self._described, self._fetched, self._tried = found, time.monotonic(), float("-inf")
@@ -95,16 +94,16 @@ def _away(error: Exception) -> Unavailable:
     return Unavailable()
 
 
-def description(settings: Settings, context: ssl.SSLContext) -> Mapping[str, Any]:
+async def fetch_description(settings: Settings, context: ssl.SSLContext) -> Mapping[str, Any]:
     """Fetch the issuer's own configuration. Raises OSError, ValueError."""
-    described = fetched(f"{settings.oidc_issuer.rstrip('/')}/.well-known/openid-configuration", context)
+    described = await fetch_json(f"{settings.oidc_issuer.rstrip('/')}/.well-known/openid-configuration", context)
     if described.get("issuer") != settings.oidc_issuer:
         message = f"the issuer describes itself as {described.get('issuer')!r}, not as MNEMOLOG_OIDC_ISSUER says"
         raise ValueError(message)
     return described
 
 
-def place(described: Mapping[str, Any], name: str) -> str:
+def get_endpoint(described: Mapping[str, Any], name: str) -> str:
     """Return one of the issuer's URLs. Raises ValueError if it is missing, or others could read what is sent there."""
     url = described.get(name)
     if not isinstance(url, str) or not private(url):
@@ -113,53 +112,30 @@ def place(described: Mapping[str, Any], name: str) -> str:
     return url
 
 
-class _NoRedirect(urllib.request.HTTPRedirectHandler):
-    """Refuses redirects, so that answers only come from the expected address."""
-
-    def redirect_request(self, *_: Any, **__: Any) -> None:
-        """Return no new request."""
-
-
-def fetched(asked: str | urllib.request.Request, context: ssl.SSLContext) -> Mapping[str, Any]:
+async def fetch_json(
+    url: str, context: ssl.SSLContext, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
+) -> Mapping[str, Any]:
     """Return the JSON object that a URL answers, also if it refuses a form. Raises OSError, ValueError with the URL."""
-    url = asked if isinstance(asked, str) else asked.full_url
     try:
-        return _fetched(asked, context)
-    except OSError as error:
-        message = f"{url}: {error}"
+        async with (
+            asyncio.timeout(_SECONDS),
+            http_client.create_async_client(url, timeout=_SECONDS, verify=context) as client,
+            client.stream("POST" if form else "GET", url, data=form, headers=headers) as response,
+        ):
+            if not (response.is_success or (form and response.status_code in _REFUSED)):
+                message = f"{url}: HTTP Error {response.status_code}"
+                raise OSError(message)
+            found = json.loads(await http_client.read_body(response, _LARGEST))
+    except TimeoutError:
+        message = f"{url}: the issuer's answer does not come to an end"
+        raise TimeoutError(message) from None
+    except httpx2.HTTPError as error:
+        message = f"{url}: {error!r}"
         raise OSError(message) from None
-    except ValueError as error:
+    except (ValueError, httpx2.InvalidURL) as error:
         message = f"{url}: {error}"
         raise ValueError(message) from None
-
-
-def _fetched(asked: str | urllib.request.Request, context: ssl.SSLContext) -> Mapping[str, Any]:
-    opener = urllib.request.build_opener(urllib.request.HTTPSHandler(context=context), _NoRedirect)
-    deadline = time.monotonic() + _SECONDS
-    try:
-        with opener.open(asked, timeout=_SECONDS) as answer:
-            raw = _read(answer, deadline)
-    except urllib.error.HTTPError as error:
-        with error:
-            if isinstance(asked, str) or error.code not in _REFUSED:
-                raise
-            raw = _read(error, deadline)
-    found = json.loads(raw)
     if not isinstance(found, dict):
-        message = "the issuer answered no JSON object"
+        message = f"{url}: the issuer answered no JSON object"
         raise ValueError(message)  # noqa: TRY004 -- the value comes from the network, so no TypeError
     return found
-
-
-def _read(answer: IO[bytes], deadline: float) -> bytes:
-    """Read a response, within the limits for size and time. Raises OSError, ValueError."""
-    raw = b""
-    while chunk := answer.read1(1 << 16):  # type: ignore[attr-defined] # an HTTP answer has it
-        raw += chunk
-        if len(raw) > _LARGEST:
-            message = "the issuer's answer is larger than it may be"
-            raise ValueError(message)
-        if time.monotonic() > deadline:
-            message = "the issuer's answer does not come to an end"
-            raise TimeoutError(message)
-    return raw

@@ -99,7 +99,7 @@ def test_the_license_and_the_command_are_in_the_wheel(wheel: zipfile.ZipFile) ->
 def test_a_publisher_installs_three_libraries(metadata: email.message.Message) -> None:
     """Without an extra neither torch nor Faust nor a web server comes along."""
     asked = [Requirement(line) for line in metadata.get_all("Requires-Dist", [])]
-    assert {r.name for r in asked if r.marker is None} == {"crc32c", "kafka-python", "pydantic"}
+    assert {r.name for r in asked if r.marker is None} == {"crc32c", "httpx2", "kafka-python", "pydantic"}
 
 
 def test_the_extras_are_those_that_the_documents_name(metadata: email.message.Message) -> None:

@@ -16,7 +16,6 @@ import hashlib
 import logging
 import os
 import sys
-import urllib.request
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -184,7 +183,7 @@ async def _sent(place: str, raw: bytes, kafka: Mapping[str, Any]) -> None:
         if place.startswith("kafka://"):
             await _produced(place, raw, kafka)
         elif place.startswith(("http://", "https://")):
-            await asyncio.to_thread(_posted, place, raw)
+            await _post_head(place, raw)
         else:
             message = f"MNEMOLOG_AUDIT_ALSO must hold http(s) URLs or kafka://host:port/topic, not {place}"
             raise BadConfiguration(message)
@@ -193,10 +192,19 @@ async def _sent(place: str, raw: bytes, kafka: Mapping[str, Any]) -> None:
         raise Unavailable(message) from error
 
 
-def _posted(place: str, raw: bytes) -> None:
-    request = urllib.request.Request(place, raw, {"content-type": "application/json"})  # noqa: S310 -- checked
-    with urllib.request.urlopen(request, timeout=_PATIENCE):  # noqa: S310 -- an answer that is no success is an OSError
-        pass
+async def _post_head(url: str, head: bytes) -> None:
+    import httpx2
+
+    from mnemolog.http_client import create_async_client
+
+    try:
+        async with create_async_client(url, timeout=_PATIENCE) as client:
+            response = await client.post(url, content=head, headers={"content-type": "application/json"})
+    except (httpx2.HTTPError, httpx2.InvalidURL) as error:
+        raise OSError(repr(error)) from error
+    if not response.is_success:
+        message = f"HTTP Error {response.status_code}"
+        raise OSError(message)
 
 
 async def _produced(place: str, raw: bytes, options: Mapping[str, Any]) -> None:

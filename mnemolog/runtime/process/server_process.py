@@ -9,14 +9,16 @@ import subprocess
 import sys
 import threading
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any, Self
 
+import httpx2
+
 from mnemolog.domain.ports.storage import NOT_LOADED
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.http_client import create_client
 
 _COMMAND = [sys.executable, "-m", "mnemolog.runtime.cli"]
 _READY_SECONDS = 180
@@ -64,17 +66,14 @@ class ServerProcess:
         """Wait until the server answers writes and searches. Raises Unavailable."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and self._process.poll() is None:
-            try:
-                with urllib.request.urlopen(f"{self.url}/health/ready", timeout=5) as answer:  # noqa: S310 -- our own
-                    if answer.status == 200:  # noqa: PLR2004 -- HTTP's OK
-                        return self
-            except urllib.error.HTTPError as error:
-                reason = json.load(error).get("reasons", {}).get("search", "")
+            with suppress(httpx2.TransportError), create_client(self.url, timeout=5) as client:
+                response = client.get(f"{self.url}/health/ready")
+                if response.is_success:
+                    return self
+                reason = response.json().get("reasons", {}).get("search", "")
                 if reason.startswith(NOT_LOADED):  # no waiting helps
-                    raise Unavailable(reason) from error
-                time.sleep(_POLL)
-            except (urllib.error.URLError, OSError):
-                time.sleep(_POLL)
+                    raise Unavailable(reason)
+            time.sleep(_POLL)
         message = f"the server did not become ready; see {self._log.name}"
         raise Unavailable(message)
 

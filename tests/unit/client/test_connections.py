@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import http.client
 import threading
-from typing import Any
 
 import pytest
 
-from mnemolog.client import AsyncMemory, Invalid, Memory, Unavailable, ways
+from mnemolog.client import AsyncMemory, Invalid, Memory, NotFound, Unavailable, http_transport
 from tests.waiting import until
 from tests.web import WebRequest, served
 
@@ -24,8 +22,7 @@ def _kept(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_server_that_hangs_is_not_waited_for_on_each_kept_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Once on a kept one, which may be at fault itself, and once on a new one."""
-    monkeypatch.setattr(ways, "_SECONDS", 0.5)
+    monkeypatch.setattr(http_transport, "_TIMEOUT", 0.5)
     together, hangs, ends = threading.Barrier(5), threading.Event(), threading.Event()
     asked = []
 
@@ -47,22 +44,15 @@ def test_a_server_that_hangs_is_not_waited_for_on_each_kept_connection(monkeypat
         with pytest.raises(Unavailable, match="does not answer"):
             memory.list()
         ends.set()
-    assert len(asked) == 2
+    assert len(asked) == 1
 
 
-def test_a_memory_that_is_closed_during_a_request_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No connection and no thread, also where it is used afterwards."""
-    made: list[http.client.HTTPConnection] = []
-
-    class Connection(http.client.HTTPConnection):
-        def __init__(self, *arguments: Any, **more: Any) -> None:
-            super().__init__(*arguments, **more)
-            made.append(self)
-
-    monkeypatch.setattr(http.client, "HTTPConnection", Connection)
+def test_a_memory_that_is_closed_during_a_request_leaves_no_connection() -> None:
+    sockets = []
     came, closed = threading.Event(), threading.Event()
 
     def answer(request: WebRequest) -> None:
+        sockets.append(request.connection)
         came.set()
         closed.wait(30)
         request.reply(_NOTHING)
@@ -78,8 +68,7 @@ def test_a_memory_that_is_closed_during_a_request_leaves_nothing(monkeypatch: py
 
     with served(answer) as url:
         asyncio.run(use(url))
-        until(lambda: not any(one.name.startswith("mnemolog-client") for one in threading.enumerate()))
-    assert [one.sock for one in made] == [None]
+        until(lambda: sockets[0].fileno() == -1)
 
 
 def test_a_function_gives_each_request_its_token() -> None:
@@ -107,3 +96,76 @@ def test_a_function_gives_each_request_its_token() -> None:
             with pytest.raises(StopIteration):
                 memory.list()
     assert seen == ["Bearer first", "Bearer second", "Bearer third", None]
+
+
+def test_each_event_loop_keeps_its_connection_and_closes_it_at_its_end():
+    sockets = set()
+
+    def answer(request):
+        sockets.add(request.connection)
+        request.reply(_NOTHING)
+
+    async def use(memory):
+        return [await memory.list() for _ in range(3)]
+
+    with served(answer) as url:
+        memory = AsyncMemory(url)
+        asyncio.run(use(memory))
+        asyncio.run(use(memory))
+        until(lambda: [one.fileno() for one in sockets] == [-1, -1])
+
+
+def test_cancelling_a_call_ends_its_request():
+    came, hung_up = threading.Event(), threading.Event()
+
+    def answer(request):
+        came.set()
+        if request.rfile.read(1) == b"":
+            hung_up.set()
+
+    async def use(url):
+        async with AsyncMemory(url) as memory:
+            call = asyncio.create_task(memory.list())
+            await asyncio.to_thread(came.wait, 30)
+            call.cancel()
+            assert await asyncio.to_thread(hung_up.wait, 30)
+
+    with served(answer) as url:
+        asyncio.run(use(url))
+
+
+@pytest.mark.parametrize(
+    ("body", "error"),
+    [
+        (b"404 page not found", Unavailable),
+        (b'{"detail": "Not Found"}', Unavailable),
+        (b'{"error": {"code": "404", "message": "Resource not found"}}', Unavailable),
+        (b'{"error": {"code": "404", "message": "there is nothing at this path"}}', Unavailable),
+        (b'{"type": "about:blank", "status": 404, "detail": "there is nothing at this path"}', Unavailable),
+        (b'{"type": "about:blank", "status": 404, "detail": "there is no memory", "reason": "not-found"}', NotFound),
+    ],
+)
+def test_only_our_own_answer_means_not_found(body, error):
+    with (
+        served(lambda request: request.reply(body, 404)) as url,
+        Memory(url) as memory,
+        pytest.raises(error, match=url if error is Unavailable else "no memory"),
+    ):
+        memory.get("one")
+
+
+def test_a_proxy_is_used_except_for_this_machine(monkeypatch):
+    seen = []
+
+    def answer(request):
+        seen.append((request.path.partition("?")[0], request.headers["user-agent"].partition("/")[0]))
+        request.reply(_NOTHING)
+
+    with served(answer) as url:
+        monkeypatch.setenv("http_proxy", url)
+        monkeypatch.setenv("no_proxy", "")
+        for server in ("http://memory.invalid", url):
+            with Memory(server) as memory:
+                memory.conversation("..", user="ann").messages()
+    path = "/conversations/%2E%2E/messages"
+    assert seen == [(f"http://memory.invalid{path}", "mnemolog"), (path, "mnemolog")]

@@ -1,0 +1,195 @@
+"""Send a client's requests to a server, from any thread, event loop or forked process."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import ssl
+import threading
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import httpx2
+
+from mnemolog import http_client
+from mnemolog.client.errors import Invalid
+from mnemolog.client.requests import ClientRequest, HttpAnswer
+from mnemolog.domain.values.errors import Unavailable
+
+_TIMEOUT = 60.0
+"""Seconds. Searches and writes are answered within ten."""
+_MAX_CONCURRENCY = 100
+"""Requests of one event loop that are sent at the same time."""
+_DOT_SEGMENTS = {".": "%2E", "..": "%2E%2E"}
+
+
+class HttpTransport:
+    """A server. Connections are kept open; closing lets the requests in progress finish."""
+
+    def __init__(
+        self,
+        url: str,
+        token: str | Callable[[], str] | None,
+        verify: ssl.SSLContext | str | os.PathLike[str] | None = None,
+    ) -> None:
+        """Does not connect yet. Raises Invalid."""
+        try:
+            http_client.parse_server_url(url)
+        except ValueError as error:
+            raise Invalid(str(error)) from None
+        self._url = url.rstrip("/")
+        self._token = token if callable(token) else _check_token(token or "")
+        self._ssl = http_client.create_ssl_context(url) if verify is None else _load_authorities(verify)
+        self._closed = False
+        self._reset()
+
+    def send(self, request: ClientRequest[Any]) -> HttpAnswer:
+        """Return the response. Raises Unavailable if there is none."""
+        options = self._build_options(request, self._token() if callable(self._token) else self._token)
+        with self._borrow_client() as client, self._translate_errors():
+            try:
+                response = client.request(**options)
+            except http_client.DISCONNECTED:
+                response = client.request(**options)
+        return self._read_response(response)
+
+    async def asend(self, request: ClientRequest[Any]) -> HttpAnswer:
+        """Return the response, waiting on the caller's event loop. Raises Unavailable if there is none."""
+        token = await asyncio.to_thread(self._token) if callable(self._token) else self._token  # it may block
+        options = self._build_options(request, token)
+        pool = await self._get_pool()
+        pool.active += 1
+        try:
+            async with pool.slots:
+                with self._translate_errors():
+                    try:
+                        response = await pool.client.request(**options)
+                    except http_client.DISCONNECTED:
+                        response = await pool.client.request(**options)
+        finally:
+            pool.active -= 1
+            if self._closed:
+                await pool.close_if_idle()
+        return self._read_response(response)
+
+    def close(self) -> None:
+        """Close the connections. An event loop closes its own when their pool is dropped."""
+        self._reset_after_fork()
+        with self._lock:
+            self._closed, self._pools = True, {}
+            if not self._active:
+                self._client.close()
+
+    async def aclose(self) -> None:
+        """Close the connections, and wait for those of this event loop."""
+        pool = self._pools.get(asyncio.get_running_loop())
+        self.close()
+        if pool is not None:
+            await pool.close_if_idle()
+
+    @contextmanager
+    def _borrow_client(self) -> Iterator[httpx2.Client]:
+        self._reset_after_fork()
+        with self._lock:
+            self._check_open()
+            self._active += 1
+        try:
+            yield self._client
+        finally:
+            with self._lock:
+                self._active -= 1
+            if self._closed:
+                self.close()
+
+    async def _get_pool(self) -> _LoopPool:
+        self._reset_after_fork()
+        loop = asyncio.get_running_loop()
+        with self._lock:
+            self._check_open()
+            if pool := self._pools.get(loop):
+                return pool
+            pool = _LoopPool(http_client.create_async_client(self._url, timeout=_TIMEOUT, verify=self._ssl))
+            self._pools = {other: kept for other, kept in self._pools.items() if not other.is_closed()} | {loop: pool}
+        await anext(pool.lifetime)
+        return pool
+
+    def _build_options(self, request: ClientRequest[Any], token: str) -> dict[str, Any]:
+        path, mark, query = request.target.partition("?")
+        path = "/".join(_DOT_SEGMENTS.get(part, part) for part in path.split("/"))  # a name, not a step upwards
+        headers = request.headers | ({"authorization": f"Bearer {_check_token(token)}"} if token else {})
+        url = f"{self._url}{path}{mark}{query}"
+        return {"method": request.method, "url": url, "headers": headers, "content": request.content}
+
+    def _read_response(self, response: httpx2.Response) -> HttpAnswer:
+        if response.has_redirect_location:
+            message = f"{self._url} redirects to {response.headers['location']}: name the server's final address"
+            raise Invalid(message)
+        after = response.headers.get("retry-after", "")
+        return HttpAnswer(
+            response.status_code, response.content, float(after) if after.isdecimal() else None, self._url
+        )
+
+    @contextmanager
+    def _translate_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except httpx2.InvalidURL as error:
+            message = f"this request cannot be sent: {error}"
+            raise Invalid(message) from None
+        except (httpx2.HTTPError, OSError) as error:
+            message = f"{self._url} does not answer ({error!r}): look whether it runs and is reached from here"
+            raise Unavailable(message) from error
+
+    def _check_open(self) -> None:
+        if self._closed:
+            message = "this memory has been closed; make another one"
+            raise Invalid(message)
+
+    def _reset(self) -> None:
+        self._lock, self._active = threading.Lock(), 0
+        self._pools: dict[asyncio.AbstractEventLoop, _LoopPool] = {}
+        self._client = http_client.create_client(self._url, timeout=_TIMEOUT, verify=self._ssl)
+        self._pid = os.getpid()
+
+    def _reset_after_fork(self) -> None:
+        if self._pid != os.getpid():  # the parent still uses the connections
+            self._reset()
+
+
+class _LoopPool:
+    """The connections of one event loop, which no other loop can use or close."""
+
+    def __init__(self, client: httpx2.AsyncClient) -> None:
+        self.client, self.active = client, 0
+        self.slots = asyncio.Semaphore(_MAX_CONCURRENCY)
+        self.lifetime = _close_with_loop(client)
+
+    async def close_if_idle(self) -> None:
+        if not self.active:
+            await self.lifetime.aclose()
+
+
+async def _close_with_loop(client: httpx2.AsyncClient) -> AsyncGenerator[None]:
+    """A loop has no hook for its end, but it finishes each started generator then, or when that is dropped."""
+    try:
+        yield
+    finally:
+        await client.aclose()
+
+
+def _load_authorities(verify: ssl.SSLContext | str | os.PathLike[str]) -> ssl.SSLContext:
+    if isinstance(verify, ssl.SSLContext):
+        return verify
+    try:
+        return ssl.create_default_context(cafile=os.fspath(verify))
+    except (OSError, TypeError) as error:
+        message = f"verify must be an SSLContext or a file of certificates in PEM, and {verify} is not: {error}"
+        raise Invalid(message) from None
+
+
+def _check_token(token: str) -> str:
+    if not (token.isascii() and token.isprintable() and " " not in token):
+        message = "the token has a space, a line break or another character that no token has"
+        raise Invalid(message)
+    return token

@@ -1,0 +1,84 @@
+"""HTTP clients for all that mnemolog calls: its own servers, identity providers and model endpoints.
+
+1. Proxies come from HTTP_PROXY, HTTPS_PROXY, ALL_PROXY and NO_PROXY. This machine is never reached through one.
+2. Authorities are the system's, or those of SSL_CERT_FILE and SSL_CERT_DIR, unless `verify` says otherwise.
+3. Redirects are not followed, so credentials and texts go only to the address that was named.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import ssl
+from functools import cache
+from importlib import metadata
+from typing import Any
+
+import httpx2
+
+DISCONNECTED = (httpx2.RemoteProtocolError, httpx2.ReadError, httpx2.WriteError)
+"""What a request raises if the server closes an idle connection just as it is reused."""
+
+
+def create_client(url: str, *, timeout: float, verify: ssl.SSLContext | None = None) -> httpx2.Client:
+    """Return a client for requests to the host of `url`. `timeout` holds for connecting, and each read or write."""
+    return httpx2.Client(**_build_options(url, timeout, verify))
+
+
+def create_async_client(url: str, *, timeout: float, verify: ssl.SSLContext | None = None) -> httpx2.AsyncClient:
+    """Return the same as `create_client`, for one event loop."""
+    return httpx2.AsyncClient(**_build_options(url, timeout, verify))
+
+
+def create_ssl_context(url: str) -> ssl.SSLContext:
+    """Return the default context. Loading the authorities is slow, so that for plain HTTP trusts nobody."""
+    secure = url.lower().startswith("https:")
+    return ssl.create_default_context() if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+
+
+def parse_server_url(url: str) -> httpx2.URL:
+    """Return the address of a server, which may have a path. Raises ValueError, without repeating a password."""
+    message = "this is not the address of a server, such as http://127.0.0.1:8080, without a login or a query"
+    try:
+        parsed = httpx2.URL(url)
+    except httpx2.InvalidURL:
+        raise ValueError(message) from None
+    if not parsed.host or parsed.query or parsed.fragment or parsed.userinfo or (parsed.port or 0) >> 16:
+        raise ValueError(message)
+    return parsed
+
+
+async def read_body(response: httpx2.Response, limit: int) -> bytes:
+    """Read a streamed response. Raises ValueError if it has more than `limit` bytes."""
+    body = bytearray()
+    async for chunk in response.aiter_bytes():
+        body += chunk
+        if len(body) > limit:
+            message = f"the answer is larger than it may be, {limit:,} bytes"
+            raise ValueError(message)
+    return bytes(body)
+
+
+def _build_options(url: str, timeout: float, verify: ssl.SSLContext | None) -> dict[str, Any]:
+    return {
+        "headers": {"user-agent": _get_user_agent()},
+        "limits": httpx2.Limits(max_connections=None, max_keepalive_connections=100),
+        "timeout": timeout,
+        "trust_env": not _is_local(httpx2.URL(url).host),
+        "verify": verify or create_ssl_context(url),
+    }
+
+
+def _is_local(host: str) -> bool:
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host.rpartition(".")[2] == "localhost"
+    return address.is_loopback or address.is_unspecified
+
+
+@cache
+def _get_user_agent() -> str:
+    try:
+        return f"mnemolog/{metadata.version('mnemolog')}"
+    except metadata.PackageNotFoundError:
+        return "mnemolog"
