@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -9,6 +10,10 @@ if TYPE_CHECKING:
     from mnemolog.producers import Publisher
 
 __all__ = ["AsyncMemory", "Memory", "Publisher"]
+
+# In a checkout, links lead to the three packages beside this one. A clone on Windows or an sdist has no links.
+if not Path(__file__).with_name("workers").is_dir():
+    __path__.append(str(Path(__file__).parent.parent))
 
 
 def __getattr__(name: str) -> Any:

@@ -7,7 +7,6 @@ A worker that sequences on Kafka has a separate lock on its snapshots.
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import logging
 import os
 import secrets
@@ -22,6 +21,7 @@ from typing import Self
 
 from mnemolog.domain.values.errors import FolderInUse, Unavailable
 from mnemolog.domain.values.times import to_text
+from mnemolog.files import FileLock
 from mnemolog.runtime.process.clock import EARLIEST, compared, now
 from mnemolog.runtime.process.file_system import networked
 from mnemolog.runtime.settings.settings import Settings
@@ -162,37 +162,24 @@ class SequencingLock:
     def __init__(self, folder: Folder, holder: str = "server", name: str = "sequencing.lock") -> None:
         """`holder` is what the process is called in messages, `name` the lock's file."""
         self._folder = folder
-        self._path = folder.path / name
+        self._lock = FileLock(folder.path / name)
         self._holder = holder
-        self._file: int | None = None
 
     def acquire(self) -> bool:
         """Take the lock; return False if another process has it. Raises Unavailable if the folder cannot be written."""
         with self._folder.translate_errors():
-            file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(file)
-            return False
-        self._file = file
-        with self._folder.translate_errors():  # so that messages can name the process
-            os.ftruncate(file, 0)
-            os.write(file, f"process {os.getpid()} ({Path(sys.argv[0]).name or 'python'})".encode())
+            if not self._lock.acquire():
+                return False
+            self._lock.write_note(f"process {os.getpid()} ({Path(sys.argv[0]).name or 'python'})")
         return True
 
     def holder(self) -> str:
         """Return a description of the process that has the lock, or had it last."""
-        try:
-            return self._path.read_text("utf-8", "replace") or "another process"
-        except OSError:
-            return "another process"
+        return self._lock.read_note() or "another process"
 
     def release(self) -> None:
         """Release the lock."""
-        if self._file is not None:
-            os.close(self._file)
-            self._file = None
+        self._lock.release()
 
     def __enter__(self) -> Self:
         """Take the lock. Raises FolderInUse, or Unavailable if the folder cannot be written."""

@@ -16,7 +16,6 @@ then the file with the erased vectors is the oldest, and a flush deletes it. Thi
 
 from __future__ import annotations
 
-import fcntl
 import json
 import logging
 import os
@@ -30,6 +29,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import qdrant_edge as engine
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable
+from mnemolog.files import FileLock
 from mnemolog.projections.embedding.model_files import known_by
 from mnemolog.projections.vectors.points import OWNER, PARTITION, TENANT
 
@@ -78,16 +78,14 @@ def held(folder: Path) -> Iterator[None]:
     The lock ends with the process, however that ends, and stays with the folder if it is renamed.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    lock = os.open(folder / _LOCK, os.O_RDWR | os.O_CREAT, 0o600)
+    lock = FileLock(folder / _LOCK)
+    if not lock.acquire():
+        message = f"the vector index in {folder} is open in another process; only one can use it"
+        raise Unavailable(message)
     try:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            message = f"the vector index in {folder} is open in another process; only one can use it"
-            raise Unavailable(message) from error
         yield
     finally:
-        os.close(lock)
+        lock.release()
 
 
 def roomy(folder: Path) -> None:

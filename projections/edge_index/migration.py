@@ -17,9 +17,11 @@ import os
 import shutil
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.files import WINDOWS
 from mnemolog.projections.edge_index.folder import Identity, held, identity_in
 
 _log = logging.getLogger(__name__)
@@ -48,7 +50,7 @@ def mark_ready(made: Path) -> None:
 
 def hand_over(made: Path) -> None:
     """Give a closed index to the owner of the data folder, if root has made it."""
-    if os.geteuid() == 0:
+    if not WINDOWS and os.geteuid() == 0:
         above = made.parent.stat()
         for path in (*made.rglob("*"), made):  # the folder last: until then, nobody else can change what is in it
             os.chown(path, above.st_uid, above.st_gid, follow_symlinks=False)
@@ -69,12 +71,23 @@ def take_over(folder: Path, wanted: Identity) -> bool:
     if identity_in(folder) == wanted or not is_ready(folder, wanted):
         return False
     made = beside(folder, wanted)
-    with held(folder), held(made):
+    with _lock_to_move(folder, made):
         shutil.rmtree(folder, ignore_errors=True)
         made.rename(folder)
         (folder / _READY).unlink(missing_ok=True)
     _log.info("the vector index now uses the model %s", wanted.model)
     return True
+
+
+@contextmanager
+def _lock_to_move(*folders: Path) -> Iterator[None]:
+    """Keep others out of indexes that are renamed or deleted. Raises Unavailable if one is open."""
+    with ExitStack() as locks:
+        for folder in folders:
+            locks.enter_context(held(folder))
+        if WINDOWS:  # it refuses both while any file is open there, our locks included
+            locks.close()
+        yield
 
 
 def models_in(folder: Path) -> Iterator[str]:
@@ -87,7 +100,7 @@ def models_in(folder: Path) -> Iterator[str]:
 def drop(made: Path) -> None:
     """Delete an index that was made beside another. Raises Unavailable if it is open or cannot be deleted."""
     try:
-        with held(made):
+        with _lock_to_move(made):
             shutil.rmtree(made)
     except OSError as error:
         message = f"the vector index in {made} cannot be removed: {error.strerror}"

@@ -1,4 +1,4 @@
-"""Installed from a wheel, an sdist, a git URL or in place, it is the same program, beside whatever a user has.
+"""Installed from a wheel, an sdist, a zip, a git URL or in place, it is the same program, beside whatever a user has.
 
 1. `from producers import Publisher`, the earlier spelling, gives the same class, and its modules are the same ones.
 2. A user's project may have modules called `workers`, `projections` and `producers`: each side finds its own.
@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 import venv
@@ -41,7 +42,20 @@ def run(*command: str | Path, **environment: str) -> str:
     return done.stdout
 
 
-@pytest.fixture(scope="module", params=["wheel", "sdist", "git", "editable"])
+def copy_without_links(folder):
+    """Copy the sources as git on Windows, or pip from a zip, leaves them: each link is a file that names its target."""
+    copy = folder / "mnemolog-main"
+    for name in ("mnemolog", "producers", "projections", "workers", "tools"):
+        shutil.copytree(ROOT / name, copy / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("pyproject.toml", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, copy)
+    for name in ("producers", "projections", "workers"):
+        (copy / "mnemolog" / name).unlink(missing_ok=True)
+        (copy / "mnemolog" / name).write_text(f"../{name}")
+    return copy
+
+
+@pytest.fixture(scope="module", params=["wheel", "sdist", "git", "editable", "zip", "no-links", "no-links-editable"])
 def python(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Give the interpreter of an environment where it was installed in this way; libraries are those of the tests."""
     folder = tmp_path_factory.mktemp(request.param)
@@ -54,7 +68,11 @@ def python(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     libraries = next(path for path in sys.path if path.endswith("site-packages"))
     (site / "libraries.pth").write_text(f"{libraries}\n")
     source = {"git": [f"git+file://{ROOT}"], "editable": ["--editable", str(ROOT)]}.get(request.param)
-    if source is None:
+    if request.param == "zip":
+        source = [shutil.make_archive(str(folder / "main"), "zip", folder, copy_without_links(folder).name)]
+    elif request.param.startswith("no-links"):
+        source = [*["--editable"] * request.param.endswith("editable"), copy_without_links(folder)]
+    elif source is None:
         built = folder / "dist"
         command = [sys.executable, "-m", "build", f"--{request.param}", "--no-isolation", "--outdir", built, ROOT]
         run(*command)

@@ -40,7 +40,8 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "mnemolog.audit": ("mnemolog.domain", "mnemolog.audit"),
     "mnemolog.runtime": ("mnemolog",),
     "mnemolog.producers": ("mnemolog.domain", "mnemolog.http_client", "mnemolog.producers"),
-    "mnemolog.projections": ("mnemolog.domain", "mnemolog.http_client", "mnemolog.projections"),
+    "mnemolog.files": (),
+    "mnemolog.projections": ("mnemolog.domain", "mnemolog.files", "mnemolog.http_client", "mnemolog.projections"),
     "mnemolog.workers": ("mnemolog.domain", "mnemolog.workers"),
 }
 

@@ -14,9 +14,7 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import hashlib
-import os
 import shutil
 import sqlite3
 import tarfile
@@ -33,6 +31,7 @@ from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.ports.usage import UsageWanted
 from mnemolog.domain.values.errors import Corrupt, Malformed, Unavailable
 from mnemolog.domain.values.times import from_text, to_text
+from mnemolog.files import FileLock, fsync_path
 from mnemolog.runtime.data_folder import Folder, existing
 from mnemolog.runtime.deployment import audited, operator
 from mnemolog.runtime.operator import CommandRejected
@@ -89,6 +88,8 @@ def create_backup(settings: Settings, target: Path) -> tuple[BackupManifest, int
 def _move_into_place(work: Path, target: Path) -> None:
     """Move a finished backup to its place in one step."""
     if target.suffix != TAR:
+        with suppress(FileNotFoundError):
+            target.rmdir()  # Windows does not replace an empty folder
         work.replace(target)
         return
     packed = work / "packed"
@@ -107,8 +108,9 @@ def _working_folder(work: Path, like: str) -> Iterator[Path]:
     """
     work.parent.mkdir(parents=True, exist_ok=True)
     for left in [work, *work.parent.glob(like)]:
-        if left.is_dir() and ((left / DATABASE).exists() or left == work) and not _is_locked(left):
+        if left.is_dir() and ((left / DATABASE).exists() or left == work) and not _lock_beside(left).is_locked():
             shutil.rmtree(left)
+            _lock_beside(left).path.unlink(missing_ok=True)
     work.mkdir()
     try:
         with locked(work):
@@ -120,23 +122,17 @@ def _working_folder(work: Path, like: str) -> Iterator[Path]:
 @contextmanager
 def locked(folder: Path) -> Iterator[None]:
     """Lock a working folder to show that it is in use. The lock also ends with the process."""
-    descriptor = os.open(folder, os.O_RDONLY)
+    lock = _lock_beside(folder)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
+        with lock:
+            yield
     finally:
-        os.close(descriptor)
+        lock.path.unlink(missing_ok=True)
 
 
-def _is_locked(folder: Path) -> bool:
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
-    finally:
-        os.close(descriptor)
-    return False
+def _lock_beside(folder: Path) -> FileLock:
+    """Return the lock of a working folder. Windows could not rename the folder with an open file in it."""
+    return FileLock(folder.with_name(f"{folder.name}.lock"))
 
 
 def _write_backup(source: Folder, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int]:
@@ -278,8 +274,4 @@ async def _apply_erasures(
 def _fsync_tree(folder: Path) -> None:
     """Flush everything in a folder to disk, so that it is complete even after a power loss."""
     for path in [*folder.iterdir(), folder]:
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        fsync_path(path)

@@ -9,9 +9,7 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import hashlib
-import os
 import secrets
 import shlex
 import shutil
@@ -24,6 +22,7 @@ from mnemolog.domain.aggregates.access import CreateToken, NewToken, NewTokenTar
 from mnemolog.domain.ports.queries import Commands, Filter
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.streams import single
+from mnemolog.files import FileLock
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.operator import accepted, envelope_of
@@ -124,26 +123,15 @@ def _first_program() -> str:
 @contextmanager
 def found_at(folder: Path, url: str) -> Iterator[None]:
     """Write the server's address into its folder, where other commands find it, until the server ends."""
-    file = os.open(folder / _ADDRESS, os.O_RDWR | os.O_CREAT, 0o600)
-    try:
-        fcntl.flock(file, fcntl.LOCK_EX)  # readers hold the lock for a moment
-        os.ftruncate(file, 0)
-        os.write(file, url.encode())
+    with FileLock(folder / _ADDRESS) as lock:
+        lock.write_note(url)
         yield
-    finally:
-        os.close(file)
 
 
 def address(folder: Path) -> str | None:
     """Return the address of the server that runs on a data folder, or None if there is none."""
+    lock = FileLock(folder / _ADDRESS)
     try:
-        file = os.open(folder / _ADDRESS, os.O_RDONLY)
+        return (lock.read_note() or None) if lock.is_locked() else None
     except OSError:
         return None
-    try:
-        fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return os.read(file, 4_096).decode() or None
-    finally:
-        os.close(file)
-    return None

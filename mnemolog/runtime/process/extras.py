@@ -8,11 +8,21 @@ _EXTRAS = {
     "mcp": {"mcp", "mcp_types"},
     "tracing": {"opentelemetry"},
     "embedded": {
-        *("cryptography", "huggingface_hub", "jwt", "msgpack", "numpy", "onnx", "onnxruntime", "platformdirs"),
+        *(
+            "cryptography",
+            "filelock",
+            "huggingface_hub",
+            "jwt",
+            "msgpack",
+            "numpy",
+            "onnx",
+            "onnxruntime",
+            "platformdirs",
+        ),
         *("prometheus_client", "qdrant_edge", "rich", "safetensors", "starlette", "tokenizers", "uvicorn"),
     },
 }
-_SHARED = {"cryptography", "jwt", "msgpack", "prometheus_client", "rich", "starlette", "uvicorn"}
+_SHARED = {"cryptography", "filelock", "jwt", "msgpack", "prometheus_client", "rich", "starlette", "uvicorn"}
 """Libraries that come with both `embedded` and `workers`."""
 
 
@@ -27,4 +37,4 @@ def remedy(missing: ModuleNotFoundError, *, worker: bool = False) -> str | None:
         return None
     if worker and library in _SHARED:
         extra = "workers"
-    return f'{library} is not installed, which this needs: pip install "mnemolog[{extra}]"'
+    return f'{library} is not installed, which this needs: pip install ".[{extra}]" in a checkout of mnemolog'

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import subprocess
 import sys
 import threading
@@ -79,7 +78,7 @@ class ServerProcess:
 
     def kill(self) -> None:
         """Kill the server without any clean-up, as a power cut would."""
-        self._process.send_signal(signal.SIGKILL)
+        self._process.kill()
         self._process.wait()
         self._log.close()
 

@@ -65,8 +65,8 @@ def test_another_model_without_pytorch_names_the_command(
     loading = Loading(lambda: load_embedder(Settings(data=tmp_path, model="acme/mini")), lambda _: pytest.fail("none"))
     with caplog.at_level(logging.ERROR):
         loading.load()
-    assert 'pip install "mnemolog[models]"' in loading.trouble()["search"]
-    assert 'pip install "mnemolog[models]"' in caplog.text
+    assert 'pip install ".[models]"' in loading.trouble()["search"]
+    assert 'pip install ".[models]"' in caplog.text
     assert "Traceback" not in caplog.text
 
 

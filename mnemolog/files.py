@@ -1,0 +1,122 @@
+"""Locks and flushes that work alike on Linux, macOS and Windows."""
+
+from __future__ import annotations
+
+import math
+import os
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Self
+
+from filelock import lock_descriptor, unlock_descriptor
+
+WINDOWS = sys.platform == "win32"
+_POLL = 0.02
+_open_locks: set[FileLock] = set()
+
+
+class FileLock:
+    """An exclusive lock that ends with its process, however that ends. A forked process does not inherit it.
+
+    The holder may leave a note in the file. It starts at the second byte, as Windows lets nobody read the locked first.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._descriptor: int | None = None
+
+    def acquire(self, timeout: float = 0) -> bool:
+        """Take the lock; return False if somebody else still has it after `timeout` seconds. Raises OSError."""
+        if self._descriptor is not None:
+            return False
+        deadline = time.monotonic() + timeout
+        self._descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
+        _open_locks.add(self)
+        locked = False
+        try:
+            while not (locked := lock_descriptor(self._descriptor, blocking=False)) and time.monotonic() < deadline:
+                time.sleep(_POLL)
+        finally:
+            if not locked:
+                self._close()
+        return locked
+
+    def release(self) -> None:
+        """Release the lock, if this object has it."""
+        if self._descriptor is not None:
+            with suppress(OSError):  # closing unlocks too, only later on Windows
+                unlock_descriptor(self._descriptor)
+            self._close()
+
+    def is_locked(self) -> bool:
+        """Return whether anybody has the lock. Raises OSError."""
+        probe = FileLock(self.path)
+        try:
+            return self.path.exists() and not probe.acquire()
+        finally:
+            probe.release()
+
+    def write_note(self, note: str) -> None:
+        """Replace the note of a lock that this object has. Raises OSError."""
+        if self._descriptor is not None:
+            os.lseek(self._descriptor, 0, os.SEEK_SET)
+            os.ftruncate(self._descriptor, os.write(self._descriptor, f" {note}".encode(errors="replace")))
+
+    def read_note(self) -> str:
+        """Return the note of the present or last holder; empty if there is none."""
+        try:
+            with self.path.open("rb", buffering=0) as file:
+                file.seek(1 if WINDOWS else 0)  # version 0.1.0 wrote from the first byte
+                return file.read().decode(errors="replace").strip()
+        except OSError:
+            return ""
+
+    def __enter__(self) -> Self:
+        self.acquire(math.inf)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+    def _close(self) -> None:
+        descriptor, self._descriptor = self._descriptor, None
+        _open_locks.discard(self)
+        if descriptor is not None:
+            os.close(descriptor)
+
+
+def fsync_path(path: Path) -> None:
+    """Flush a file, or the entries of a folder, to disk. Windows can flush only files, opened for writing."""
+    if WINDOWS and path.is_dir():
+        return
+    descriptor = os.open(path, os.O_RDWR if WINDOWS else os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def identify_file(path: Path) -> tuple[int, int] | None:
+    """Return what tells an open file from a later one at its path; None if the path leads nowhere."""
+    try:
+        status = path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    return status.st_dev, status.st_ino
+
+
+def call_after_fork(reset: Callable[[], None]) -> None:
+    """Have a function called in each forked process, on systems that can fork."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_child=reset)
+
+
+def _close_inherited_locks() -> None:
+    for lock in list(_open_locks):
+        lock._close()  # noqa: SLF001 -- `release` would unlock it for the parent, too
+
+
+call_after_fork(_close_inherited_locks)
