@@ -35,6 +35,10 @@ from mnemolog.service.errors import Failure, FieldError, ServiceError, field_err
 
 # Well below the log's limit, because a command or fact puts a caller's JSON some levels deeper.
 MAX_DEPTH = canonical_json.NESTING_LIMIT // 2
+MAX_MEMBERS = 100
+MAX_CONTAINERS = 250_000
+"""Objects and arrays in a body. An empty one takes twenty times its bytes once it is parsed."""
+_STRING = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?', re.DOTALL)
 _READ_OFF = 16 << 20
 _PACKED = {"gzip", "x-gzip", "deflate"}
 _EITHER, _BARE = 47, -15
@@ -51,7 +55,16 @@ async def body(request: Request, limit: int) -> bytes:
     packed = request.headers.get("content-encoding", "").strip().lower()
     if packed not in {"", "identity"}:
         raw = _unpacked(raw, packed, limit)
-    return _in_utf_8(raw, request.headers.get("content-type", ""))
+    raw = _in_utf_8(raw, request.headers.get("content-type", ""))
+    if _count_brackets(raw) > MAX_CONTAINERS and _count_brackets(_STRING.sub(b"", raw)) > MAX_CONTAINERS:
+        raise Problem(
+            Reason.TOO_LARGE, f"the body has more than {MAX_CONTAINERS} objects and arrays; send less at once"
+        )
+    return raw
+
+
+def _count_brackets(raw: bytes) -> int:
+    return raw.count(b"[") + raw.count(b"{")
 
 
 def _unpacked(raw: bytes, packed: str, limit: int) -> bytes:
@@ -61,7 +74,7 @@ def _unpacked(raw: bytes, packed: str, limit: int) -> bytes:
         raise Problem(Failure.MEDIA_TYPE, detail)
     found = bytearray()
     try:
-        while raw or not found:
+        for _ in range(MAX_MEMBERS):
             one = zlib.decompressobj(_EITHER if packed != "deflate" or raw[:1] == b"\x78" else _BARE)
             found += one.decompress(raw, limit + 1 - len(found))
             if len(found) > limit:
@@ -70,10 +83,12 @@ def _unpacked(raw: bytes, packed: str, limit: int) -> bytes:
                 message = "it ends too early"
                 raise zlib.error(message)  # noqa: TRY301 -- handled like zlib's own errors
             raw = one.unused_data  # gzip may have several members
+            if not raw:
+                return bytes(found)
     except zlib.error:
         message = f"the body is not {packed}, though its Content-Encoding says so"
         raise invalid(message, "body") from None
-    return bytes(found)
+    raise Problem(Reason.TOO_LARGE, f"the body has more than {MAX_MEMBERS} compressed members; compress it as a whole")
 
 
 def _in_utf_8(raw: bytes, content_type: str) -> bytes:
