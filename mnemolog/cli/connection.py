@@ -1,0 +1,44 @@
+"""What the commands share that work through `Memory`, on a folder or a server."""
+
+from __future__ import annotations
+
+import argparse
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from mnemolog.cli.terminal.options import as_json, common
+from mnemolog.client import Memory
+from mnemolog.runtime.settings.environment import server_named
+from mnemolog.runtime.settings.settings import Settings
+
+
+def add_connection_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options that say where the memory is."""
+    parser.add_argument("--to", metavar="URL", help="a server (default MNEMOLOG_URL, else the data folder)")
+    parser.add_argument("--token", help="an API token for it (default MNEMOLOG_TOKEN)")
+    common(parser)
+    as_json(parser)
+
+
+def find_server(options: argparse.Namespace) -> str | None:
+    """Return the URL of the server that is meant, or None for the data folder."""
+    return options.to or (None if options.data else server_named().url)
+
+
+def memory_exists(settings: Settings, options: argparse.Namespace) -> bool:
+    """Tell whether the memory can be opened without making a folder."""
+    return bool(find_server(options)) or (settings.data / "mnemolog.db").exists()
+
+
+@contextmanager
+def open_memory(settings: Settings, options: argparse.Namespace) -> Iterator[Memory]:
+    """Open the memory, without the log messages that are meant for a server's operator."""
+    logger, url = logging.getLogger("mnemolog"), find_server(options)
+    level = logger.level
+    logger.setLevel(max(logging.WARNING, level))
+    try:
+        with Memory(url, token=options.token) if url else Memory(settings.data) as memory:
+            yield memory
+    finally:
+        logger.setLevel(level)
