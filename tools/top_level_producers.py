@@ -14,6 +14,8 @@ from types import ModuleType
 from mnemolog.producers import *  # noqa: F403 -- whatever it offers, now and later
 from mnemolog.producers import __all__ as __all__  # noqa: PLC0414 -- offered as well
 
+__path__: list[str] = []  # makes this module a package
+
 
 class _Same(MetaPathFinder, Loader):
     """Finds `producers.errors` as `mnemolog.producers.errors`, and so on."""

@@ -25,7 +25,7 @@ from packaging.utils import canonicalize_name
 pytestmark = pytest.mark.packaging
 
 ROOT = Path(__file__).resolve().parents[2]
-PACKAGES = {"mnemolog", "producers"}
+PACKAGES = {"mnemolog", "producers.py"}
 BESIDE = ("producers", "projections", "workers")
 HEAVY = {
     *("aiokafka", "cryptography", "faust", "mode", "numpy", "qdrant_client", "qdrant_edge", "redis"),
@@ -69,7 +69,7 @@ def test_the_top_level_holds_our_package_and_its_earlier_name(wheel: zipfile.Zip
     """No tests, benchmarks or stray modules reach a user's site-packages, nor names that users give their own."""
     top = {name.partition("/")[0] for name in wheel.namelist()}
     assert {name for name in top if not name.endswith(".dist-info")} == PACKAGES
-    assert [name for name in wheel.namelist() if name.startswith("producers/")] == ["producers/__init__.py"]
+    assert len(set(wheel.namelist())) == len(wheel.namelist())
 
 
 def test_the_package_is_typed(wheel: zipfile.ZipFile) -> None:
