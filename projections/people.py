@@ -1,17 +1,13 @@
 """What the views contain about people: counts for all people of a tenant, everything about one, and a copy of it.
 
-1. The names of indexes include whose rows they list, so people are found without reading rows.
-2. Who spoke in a session is only in its events. To find that for one person, all events of the tenant are read.
-3. Everybody is counted for a list, not for each of its pages: the counts are used again until the views change, and
-   forgotten after some seconds, because they contain names.
+Each kind of row has an index for each person. Their names end with the person's, so people are listed and counted
+without reading rows.
 """
 
 from __future__ import annotations
 
-import asyncio
-from bisect import bisect_right
-from collections import defaultdict
-from collections.abc import AsyncIterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from mnemolog.domain.aggregates.access import speaks_for
@@ -19,13 +15,15 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.people import CredentialOf, Hold, KeptByAgent, KnownPerson, PersonListed, SpaceOf, TakesPart
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.values.ids import partition_of, slot_in
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import to_text
+from mnemolog.projections.owned import Source, find_agents, gather, merge_pages
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.views import keys
 
 _PAGE = 500
-_REMEMBERED = 10.0
+_COUNTED = ("memories", "messages", "spaces", "sessions")
 _INSIDE = {"ordinal", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
 """Fields left out of a person's copy: internal ones, and the person's own name."""
 _ELSEWHERE = {"known", "said"}
@@ -58,52 +56,40 @@ class StorePeople:
         self._store = store
         self._partitions = partitions
         self._queries = StoreQueries(store, partitions)
-        self._counted: dict[str, tuple[Sequence[object], Sequence[PersonListed]]] = {}
 
-    async def people(self, tenant: str, after: str, limit: int) -> Sequence[PersonListed]:
-        """Return the people about whom something is stored, by name, from after the name `after`."""
-        seen = [await self._store.reached(partition) for partition in range(self._partitions)]
-        before, everybody = self._counted.get(tenant, ((), ()))
-        if before != seen:  # taken before counting, so that a change meanwhile is noticed next time
-            everybody = await self._everybody(tenant)
-            self._counted[tenant] = seen, everybody
-            asyncio.get_running_loop().call_later(_REMEMBERED, self._counted.pop, tenant, None)
-        begin = bisect_right(everybody, after, key=lambda one: one.user)
-        return everybody[begin : begin + limit]
-
-    async def _everybody(self, tenant: str) -> Sequence[PersonListed]:
-        """Count what there is of each person, without what is being erased: an erasure may end while this counts."""
-        erasing = await self._erasing(tenant)
-        counts: dict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
-        for what, parts in (("memories", ("invoker",)), ("messages", ("invoker",)), ("spaces", ())):
-            async for name, size in self._named(what, tenant, *parts):
-                counts[name][what] += size
-        async for session, _ in self._sessions(tenant):
-            for name in session["participants"]:
-                counts[name]["sessions"] += 1
-        for invoker in erasing | await self._erasing(tenant):
-            counts[invoker]["memories"] = await self._queries.count_memories(tenant, Filter(invoker=invoker))
-            counts[invoker]["messages"] = await self._queries.count_messages(tenant, Filter(invoker=invoker))
-        return [PersonListed(name, **count) for name, count in sorted(counts.items()) if any(count.values())]
-
-    async def _erasing(self, tenant: str) -> set[str]:
-        return {row["invoker"] async for row in self._rows(keys.index("erased-owners", tenant))}
+    async def people(self, tenant: str, after: str, limit: int, prefix: str = "") -> Sequence[PersonListed]:
+        """Return the people with stored data whose names begin with `prefix`, by name, from after the name `after`."""
+        found: list[PersonListed] = []
+        while len(found) < limit:
+            erasing = await self._erasing(tenant)  # before and after: an erasure may begin or end in between
+            page = await self._count_people(tenant, after, limit, prefix)
+            erasing |= await self._erasing(tenant)
+            hidden_spaces = any(one.sessions for one in page) and await self._has_hidden_spaces(tenant)
+            for listed in page:
+                visible = {}
+                if listed.user in erasing:
+                    visible["memories"] = await self._queries.count_memories(tenant, Filter(invoker=listed.user))
+                    visible["messages"] = await self._queries.count_messages(tenant, Filter(invoker=listed.user))
+                if listed.sessions and hidden_spaces:
+                    sessions = await self._rows(keys.by_invoker("sessions", tenant, listed.user))
+                    visible["sessions"] = len(await self._with_owners(tenant, sessions))
+                counted = PersonListed(**listed._asdict() | visible)
+                found += [counted] if any(counted[1:]) else []
+            if len(page) < limit:
+                break
+            after = page[-1].user
+        return found[:limit]
 
     async def person(self, tenant: str, user: str) -> KnownPerson:
         """Return everything known about a person."""
-        kept: dict[str, list[int]] = defaultdict(lambda: [0, 0])
-        for row in await self._queries.memories(tenant, Filter(invoker=user), 0, None):
-            kept[row["agent"]][0] += 1
-        for message in await self._queries.messages(tenant, Filter(invoker=user), 0, None):
-            kept[message["agent"]][1] += 1
-        spaces = [row async for row in self._rows(keys.index("spaces", tenant, user))]
-        tokens = [row for row in await self._queries.all_tokens() if row["tenant"] == tenant and speaks_for(row, user)]
+        spaces = await self._rows(keys.by_invoker("spaces", tenant, user))
+        tokens = [row for row in await self._queries.all_tokens(tenant) if speaks_for(row, user)]
         holds = [Hold(note.reason, note.created) for note in await self.notes(tenant, user) if note.what == "hold"]
         return KnownPerson(
             user,
-            [KeptByAgent(agent, *found) for agent, found in sorted(kept.items())],
+            await self._kept_by_agents(tenant, user),
             [SpaceOf(row["id"], row["description"], row["created"]) for row in spaces],
-            [one async for one in self._takes_part(tenant, user)],
+            await self._takes_part(tenant, user),
             [CredentialOf("token", row["id"], row["created"]) for row in tokens],
             holds[0] if holds else None,
         )
@@ -113,22 +99,22 @@ class StorePeople:
         wanted, person = Filter(invoker=user), await self.person(tenant, user)
         memories = await self._queries.memories(tenant, wanted, 0, None)
         messages = await self._queries.messages(tenant, wanted, 0, None)
-        spaces = [row async for row in self._rows(keys.index("spaces", tenant, user))]
+        spaces = await self._rows(keys.by_invoker("spaces", tenant, user))
         own = {space["id"] for space in spaces}
-        inside = [session async for session, _ in self._sessions(tenant) if session["space"] in own]
+        inside = await self._sessions_in(tenant, own)
         others = {one.id: one for one in person.sessions if one.space not in own}
-        elsewhere = [session async for session, _ in self._sessions(tenant) if session["id"] in others]
+        elsewhere = (await self._by_ids(keys.session, tenant, others)).values()
         return {
             "user": user,
-            **({"hold": _told(person.hold._asdict())} if person.hold else {}),
-            "memories": [_told(row) for row in memories],
-            "messages": [_told(row) for row in messages],
-            "spaces": [_told(space) for space in spaces],
+            **({"hold": _export_row(person.hold._asdict())} if person.hold else {}),
+            "memories": [_export_row(row) for row in memories],
+            "messages": [_export_row(row) for row in messages],
+            "spaces": [_export_row(space) for space in spaces],
             "sessions": [
-                *[await self._whole(tenant, session) for session in inside],
-                *[await self._whole(tenant, session, others[session["id"]]) for session in elsewhere],
+                *[await self._export_session(tenant, session) for session in inside],
+                *[await self._export_session(tenant, session, others[session["id"]]) for session in elsewhere],
             ],
-            "credentials": [_told(one._asdict()) for one in person.credentials],
+            "credentials": [_export_row(one._asdict()) for one in person.credentials],
         }
 
     async def things(self, tenant: str, person: KnownPerson) -> Sequence[str]:
@@ -138,7 +124,7 @@ class StorePeople:
         found += [keys.message(tenant, row["id"]) for row in await self._queries.messages(tenant, wanted, 0, None)]
         own = {space.id for space in person.spaces}
         found += [keys.space(tenant, space) for space in sorted(own)]
-        inside = [session["id"] async for session, _ in self._sessions(tenant) if session["space"] in own]
+        inside = [session["id"] for session in await self._sessions_in(tenant, own)]
         found += [keys.session(tenant, one) for one in inside]
         for one in person.sessions:
             if one.space not in own and one.own:
@@ -148,61 +134,95 @@ class StorePeople:
         return found
 
     async def notes(self, tenant: str | None = None, user: str | None = None) -> Sequence[Note]:
-        """Return legal holds and erasures under way, of one person or of all tenants, oldest first."""
-        index = keys.PERSONS if tenant is None or user is None else keys.index("persons", tenant, user)
-        rows = [row async for row in self._rows(index)]
+        """Return legal holds and erasures under way, of one person, a tenant or all tenants, oldest first."""
+        index = keys.PERSONS if tenant is None else keys.index("persons", tenant, *([] if user is None else [user]))
+        rows = await self._rows(index)
         found = [Note(**{name: row[name] for name in Note._fields if name in row}) for row in rows]
         return sorted(found, key=lambda note: note.created)
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
-    async def _whole(self, tenant: str, session: Row, part: TakesPart | None = None) -> Json:
+    async def _export_session(self, tenant: str, session: Row, part: TakesPart | None = None) -> Json:
         """Return a session with its events; of somebody else's session, only the person's own events."""
-        events = [row async for row in self._rows(keys.index("events", tenant, session["id"]))]
         if part is not None and not part.own:
-            events = [event for event in events if event["sequence"] in part.said]
-            return {"id": session["id"], "events": [_told(event) for event in events]}
-        return _told(session) | {"events": [_told(event) for event in events]}
+            spoken = await self._queries.event_rows(tenant, session["id"], part.said)
+            return {"id": session["id"], "events": [_export_row(event) for event in spoken if event is not None]}
+        events = await self._store.page(self._partition_of(session["id"]), keys.index("events", tenant, session["id"]))
+        return _export_row(session) | {"events": [_export_row(event) for _, _, event in events]}
 
-    async def _takes_part(self, tenant: str, user: str) -> AsyncIterator[TakesPart]:
-        """Yield the sessions in which a person is a participant or has spoken."""
-        async for session, owner in self._sessions(tenant):
-            events = self._rows(keys.index("events", tenant, session["id"]))
-            said = tuple([row["sequence"] async for row in events if (row["emitter"] or {}).get("id") == user])
-            own = user in session["participants"]
-            if said or own:
-                yield TakesPart(session["id"], session["space"], owner, own, said, session["created"])
+    async def _count_people(self, tenant: str, after: str, limit: int, prefix: str) -> Sequence[PersonListed]:
+        """Return the next people with the sizes of their indexes, which include hidden rows."""
+        counts: dict[str, Counter[str]] = defaultdict(Counter)
+        for what in _COUNTED:
+            stem = keys.by_invoker(what, tenant, "")
+            for names in await gather(
+                self._store.names(partition, stem + prefix, after=stem + after, limit=limit)
+                for partition in range(self._partitions)
+            ):
+                for name, size in names:
+                    counts[name.removeprefix(stem)][what] += size
+        return [PersonListed(user, **counts[user]) for user in sorted(counts)[:limit]]
 
-    async def _sessions(self, tenant: str) -> AsyncIterator[tuple[Row, str]]:
-        """Yield sessions, each with the user of its space. Sessions of a hidden space are left out."""
-        owners = {row["id"]: row["user"] async for row in self._rows(keys.index("spaces", tenant))}
-        async for space, _ in self._named("sessions", tenant):
-            if space in owners:
-                async for row in self._rows(keys.index("sessions", tenant, space)):
-                    yield row, owners[space]
+    async def _erasing(self, tenant: str) -> set[str]:
+        return {row["invoker"] for row in await self._rows(keys.index("erased-owners", tenant))}
 
-    async def _named(self, *parts: str) -> AsyncIterator[tuple[str, int]]:
-        """Yield the last part and the size of each index whose name has exactly one part more than `parts`."""
-        for partition in range(self._partitions):
-            found = await self._store.names(partition, canonical_json.text(list(parts))[:-1] + ",")
-            names = canonical_json.reread(f"[{','.join(name for name, _ in found)}]")
-            for said, (_, size) in zip(names, found, strict=True):
-                if len(said) == len(parts) + 1:
-                    yield said[-1], size
+    async def _has_hidden_spaces(self, tenant: str) -> bool:
+        return bool(await merge_pages(self._store, self._everywhere(keys.index("hidden", tenant, "space")), limit=1))
 
-    async def _rows(self, index: str) -> AsyncIterator[Row]:
-        """Yield the rows of an index from all partitions."""
-        for partition in range(self._partitions):
-            skip = 0
-            while page := await self._store.page(partition, index, skip=skip, limit=_PAGE):
-                for _, _, row in page:
-                    yield row
-                if len(page) < _PAGE:
-                    break
-                skip += len(page)
+    async def _kept_by_agents(self, tenant: str, user: str) -> Sequence[KeptByAgent]:
+        agents: set[str] = set()
+        for what in ("memories", "messages"):
+            sources = await find_agents(self._store, self._partitions, what, tenant, user)
+            agents.update(source.owner[0] for source in sources if source.owner)
+        kept = []
+        for agent in sorted(agents):
+            memories = await self._queries.count_memories(tenant, Filter(agent, user))
+            messages = await self._queries.count_messages(tenant, Filter(agent, user))
+            kept += [KeptByAgent(agent, memories, messages)] if memories or messages else []
+        return kept
+
+    async def _takes_part(self, tenant: str, user: str) -> Sequence[TakesPart]:
+        """Return the sessions in which a person is a participant or has spoken, oldest first."""
+        said: dict[str, list[int]] = defaultdict(list)
+        spoken, after = self._everywhere(keys.by_invoker("events", tenant, user)), None
+        while page := await merge_pages(self._store, spoken, limit=_PAGE, after=after):
+            for _, key, _ in page:
+                *_, session, _, sequence = key.split("/")
+                said[session].append(int(sequence))
+            after = page[-1][:2]
+        own = {row["id"]: row for row in await self._rows(keys.by_invoker("sessions", tenant, user))}
+        others = await self._by_ids(keys.session, tenant, said.keys() - own.keys())
+        sessions = sorted([*own.values(), *others.values()], key=lambda row: (row["created"], row["id"]))
+        return [
+            TakesPart(row["id"], row["space"], owner, row["id"] in own, tuple(sorted(said[row["id"]])), row["created"])
+            for row, owner in await self._with_owners(tenant, sessions)
+        ]
+
+    async def _with_owners(self, tenant: str, sessions: Sequence[Row]) -> Sequence[tuple[Row, str]]:
+        """Return sessions, each with the user of its space. Sessions of a hidden space are left out."""
+        spaces = await self._by_ids(keys.space, tenant, {row["space"] for row in sessions})
+        return [(row, spaces[row["space"]]["user"]) for row in sessions if row["space"] in spaces]
+
+    async def _sessions_in(self, tenant: str, spaces: Iterable[str]) -> Sequence[Row]:
+        sources = [Source(self._partition_of(space), keys.index("sessions", tenant, space)) for space in spaces]
+        return [row for _, _, row in await merge_pages(self._store, sources)]
+
+    async def _by_ids(self, key: Callable[[str, str], str], tenant: str, ids: Iterable[str]) -> Mapping[str, Row]:
+        """Return the sessions or spaces that exist, by id."""
+        rows = [row for one in ids for row in await self._store.rows(self._partition_of(one), [key(tenant, one)])]
+        return {row["id"]: row for row in rows if row and "id" in row}
+
+    async def _rows(self, index: str) -> Sequence[Row]:
+        return [row for _, _, row in await merge_pages(self._store, self._everywhere(index))]
+
+    def _everywhere(self, index: str) -> Sequence[Source]:
+        return [Source(partition, index) for partition in range(self._partitions)]
+
+    def _partition_of(self, identifier: str) -> int:
+        return partition_of(slot_in(identifier), self._partitions)
 
 
-def _told(row: Any) -> Json:
+def _export_row(row: Any) -> Json:
     """Return a row for people: times as text, metadata as JSON, without internal and empty fields.
 
     What was imported has been `created` in the other system.

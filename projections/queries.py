@@ -1,20 +1,16 @@
 """Queries: what the HTTP interfaces read from rows and indexes, in one partition or in all of them.
 
-1. With agent and invoker, everything is in one partition. Otherwise the partitions' pages are merged by time of
-   creation, then key, and counts are added.
-2. The narrowest index is used, and further conditions are checked row by row. Pages are always filled up.
+1. Pages of several partitions are merged by time of creation, then key, and counts are added (`owned.py`).
+2. A credential is read in its tenant's partition, so the trouble of another one locks nobody out.
 3. Nothing is read without its tenant, and nothing of a space without its user (guarantee 8).
 """
 
 from __future__ import annotations
 
-import asyncio
-import heapq
 from collections.abc import Sequence
-from itertools import islice
 from typing import Any, cast
 
-from mnemolog.domain.erasure.owner import ErasedBelow, shown
+from mnemolog.domain.erasure.owner import shown
 from mnemolog.domain.ports.queries import (
     ClientRow,
     CountedPage,
@@ -34,16 +30,18 @@ from mnemolog.domain.ports.queries import (
     TokenRow,
 )
 from mnemolog.domain.ports.retention import Category
-from mnemolog.domain.ports.storage import Match, Row, Store
+from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.records import Position
-from mnemolog.projections.conversations import TalksAsked, newest_talks, talks_of
+from mnemolog.projections.conversations import list_conversations
+from mnemolog.projections.owned import OwnedRows, Source, gather, match_fields, merge_pages, select_owned
 from mnemolog.projections.retention_index import StoreDue
-from mnemolog.projections.stores.matching import meeting
 from mnemolog.projections.views import keys as names
 from mnemolog.projections.views.erasures import erased_owners
 
 _NO_POLICY = dict.fromkeys(PolicyRow.__annotations__)
+_REMEMBERED_TOKENS = 100_000
 
 
 class StoreQueries:
@@ -53,6 +51,7 @@ class StoreQueries:
         """`partitions` is the store's number of partitions."""
         self._store = store
         self._partitions = partitions
+        self._token_partitions: dict[str, int] = {}
 
     # ---- memories and messages ---------------------------------------------------------------------------------------
 
@@ -68,7 +67,7 @@ class StoreQueries:
 
     async def count_memories(self, tenant: str, wanted: Filter) -> int:
         """Count memories."""
-        return await self._count_owned("memories", tenant, wanted)
+        return await (await self._select("memories", tenant, wanted)).count()
 
     async def message(self, tenant: str, identifier: str) -> MessageRow | None:
         """Return a message by its id, or None."""
@@ -82,19 +81,11 @@ class StoreQueries:
 
     async def latest_messages(self, tenant: str, wanted: Filter, last: int) -> Sequence[MessageRow]:
         """Return the last messages of one agent and invoker, in the order in which they were created."""
-        (partition,), index, rest = self._narrowest("messages", tenant, wanted)
-        hiding = await self._hiding([partition], tenant, wanted)
-        page = await self._store.page(partition, index, limit=last, newest_first=True, matches=rest)
-        return cast("Sequence[MessageRow]", [row for _, _, row in page if shown(row, hiding)][::-1])
+        return cast("Sequence[MessageRow]", await (await self._select("messages", tenant, wanted)).latest(last))
 
     async def talks(self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None) -> Sequence[Talk]:
         """Return the conversations of an invoker, the one with the newest message first."""
-        partitions, index, _ = self._narrowest("messages", tenant, wanted)
-        below = None if after is None else (after.created, names.message(tenant, after.id))
-        if await self._hiding(partitions, tenant, wanted):
-            talks = talks_of(await self.messages(tenant, wanted, 0, None), below, tenant)[:limit]
-        else:
-            talks = await newest_talks(self._store, partitions, TalksAsked(tenant, index, limit, below))
+        talks = await list_conversations(await self._select("conversations", tenant, wanted), limit, after)
         return [
             talk._replace(title=await self.title(tenant, talk.last["agent"], talk.last["invoker"], talk.last["group"]))
             for talk in talks
@@ -110,7 +101,7 @@ class StoreQueries:
 
     async def count_messages(self, tenant: str, wanted: Filter) -> int:
         """Count messages."""
-        return await self._count_owned("messages", tenant, wanted)
+        return await (await self._select("messages", tenant, wanted)).count()
 
     async def policy(self, tenant: str) -> PolicyRow:
         """Return the retention policy; if it was never set, one that keeps everything."""
@@ -128,11 +119,11 @@ class StoreQueries:
         self, tenant: str, user: str | None, key: str | None, skip: int, limit: int
     ) -> CountedPage[SpaceRow]:
         """Return a user's spaces, or with None everybody's, by time of creation."""
-        index = names.index("spaces", tenant) if user is None else names.index("spaces", tenant, user)
-        matches = _equal(deduplication_key=key)
-        everywhere = range(self._partitions)
-        items = await self._merged(everywhere, index, matches, skip, limit)
-        total = await self._summed(everywhere, index, matches)
+        index = names.index("spaces", tenant) if user is None else names.by_invoker("spaces", tenant, user)
+        matches = match_fields(deduplication_key=key)
+        sources = [Source(partition, index, matches) for partition in range(self._partitions)]
+        items = [row for _, _, row in await merge_pages(self._store, sources, skip=skip, limit=limit)]
+        total = sum(await gather(self._store.count(source.partition, index, matches) for source in sources))
         return CountedPage(cast("Sequence[SpaceRow]", items), total)
 
     async def session(self, tenant: str, space: str, identifier: str) -> SessionRow | None:
@@ -148,7 +139,7 @@ class StoreQueries:
         if partition is None:
             return CountedPage([], 0)
         index = names.index("sessions", tenant, space)
-        matches = _equal(deduplication_key=wanted.deduplication_key)
+        matches = match_fields(deduplication_key=wanted.deduplication_key)
         if not wanted.participants and not wanted.description:
             rows = await self._store.page(partition, index, skip=skip, limit=limit, matches=matches)
             total = await self._store.count(partition, index, matches)
@@ -175,7 +166,7 @@ class StoreQueries:
         partition = self._of_id(space)
         if partition is None:
             return CountedPage([], 0)
-        index, matches = names.index("extractions", tenant), _equal(space=space)
+        index, matches = names.index("extractions", tenant), match_fields(space=space)
         rows = await self._store.page(partition, index, skip=skip, limit=limit, matches=matches)
         total = await self._store.count(partition, index, matches)
         return CountedPage(cast("Sequence[SessionRow]", [row for _, _, row in rows]), total)
@@ -222,35 +213,44 @@ class StoreQueries:
 
     # ---- credentials -------------------------------------------------------------------------------------------------
 
-    async def clients(self, identifier: str) -> Sequence[ClientRow]:
-        """Return the valid clients with this id: at most one for each tenant."""
-        rows = await self._merged(range(self._partitions), names.index("client", identifier), (), 0, None)
-        return cast("Sequence[ClientRow]", rows)
+    async def clients(self, identifier: str, tenant: str | None = None) -> Sequence[ClientRow]:
+        """Return the valid clients with this id: at most one for each tenant. With `tenant`, only its own."""
+        index = names.index("client", identifier)
+        if tenant is None:
+            return cast("Sequence[ClientRow]", await self._find_credentials(index))
+        page = await self._store.page(self._of_slot(slot_of(tenant)), index)
+        return [cast("ClientRow", row) for _, _, row in page if row["tenant"] == tenant]
 
     async def token(self, sha256: str) -> TokenRow | None:
-        """Return the valid API token with this hash, or None."""
-        rows = await self._merged(range(self._partitions), names.index("token", sha256), (), 0, 1)
-        return cast("TokenRow", rows[0]) if rows else None
+        """Return the valid API token with this hash, or None.
 
-    async def all_clients(self) -> Sequence[ClientRow]:
-        """Return every valid client of every tenant, for the operator."""
-        rows = await self._merged(range(self._partitions), names.index("clients"), (), 0, None)
-        return cast("Sequence[ClientRow]", rows)
-
-    async def all_tokens(self) -> Sequence[TokenRow]:
-        """Return every valid API token of every tenant, for the operator."""
-        rows = await self._merged(range(self._partitions), names.index("tokens"), (), 0, None)
-        return cast("Sequence[TokenRow]", rows)
+        A token does not name its tenant, so its partition is searched once, and remembered. Its row is read each time.
+        """
+        index, partition = names.index("token", sha256), self._token_partitions.get(sha256)
+        if partition is not None and (page := await self._store.page(partition, index, limit=1)):
+            return cast("TokenRow", page[0][2])
+        if not (rows := await self._find_credentials(index)):
+            return None
+        if len(self._token_partitions) >= _REMEMBERED_TOKENS:
+            self._token_partitions.clear()
+        self._token_partitions[sha256] = self._of_slot(slot_of(rows[0]["tenant"]))
+        return cast("TokenRow", rows[0])
 
     async def keys(self, identifier: str) -> Sequence[KeyRow]:
         """Return the valid keys with this id: at most one for each tenant."""
-        rows = await self._merged(range(self._partitions), names.index("key", identifier), (), 0, None)
-        return cast("Sequence[KeyRow]", rows)
+        return cast("Sequence[KeyRow]", await self._find_credentials(names.index("key", identifier)))
+
+    async def all_clients(self, tenant: str | None = None) -> Sequence[ClientRow]:
+        """Return the valid clients of a tenant, or of all."""
+        return cast("Sequence[ClientRow]", await self._list_credentials("clients", tenant))
+
+    async def all_tokens(self, tenant: str | None = None) -> Sequence[TokenRow]:
+        """Return the valid API tokens of a tenant, or of all."""
+        return cast("Sequence[TokenRow]", await self._list_credentials("tokens", tenant))
 
     async def all_keys(self) -> Sequence[KeyRow]:
         """Return every valid key of every tenant, for the operator."""
-        rows = await self._merged(range(self._partitions), names.index("keys"), (), 0, None)
-        return cast("Sequence[KeyRow]", rows)
+        return cast("Sequence[KeyRow]", await self._list_credentials("keys", None))
 
     async def reached(self, position: Position, slot: int) -> bool:
         """Return whether the views of a slot's partition include everything up to a position of its command log."""
@@ -279,80 +279,38 @@ class StoreQueries:
         row = await self._by_id(identifier, key)
         return row if row and shown(row, hiding) else None
 
-    def _narrowest(self, what: str, tenant: str, wanted: Filter) -> tuple[Sequence[int], str, tuple[Match, ...]]:
-        """Return the partitions and the index for a filter, and the conditions left to check row by row."""
-        agent, invoker, group = wanted.agent, wanted.invoker, wanted.group
-        rest = _equal(role=wanted.role) + wanted.contains + meeting(wanted.where)
-        if wanted.given is not None:
-            owned = _equal(agent=agent, invoker=invoker, group=group)
-            return range(self._partitions), names.answers(tenant, wanted.given), owned + rest
-        if agent is not None and invoker is not None:
-            here = (self._of_slot(slot_of(tenant, agent, invoker)),)
-            if group is not None:
-                return here, names.index(what, tenant, "group", agent, invoker, group), rest
-            if wanted.key is not None:
-                return here, names.index(what, tenant, "key", agent, invoker, wanted.key), rest
-            return here, names.index(what, tenant, "owner", agent, invoker), rest
-        rest = _equal(group=group, key=wanted.key) + rest
-        everywhere = range(self._partitions)
-        if agent is not None:
-            return everywhere, names.index(what, tenant, "agent", agent), rest
-        if invoker is not None:
-            return everywhere, names.index(what, tenant, "invoker", invoker), rest
-        return everywhere, names.index(what, tenant), rest
+    async def _select(self, what: str, tenant: str, wanted: Filter) -> OwnedRows:
+        return await select_owned(self._store, self._partitions, what, tenant, wanted)
 
     async def _owned(
         self, what: str, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
     ) -> Sequence[Row]:
-        partitions, index, rest = self._narrowest(what, tenant, wanted)
-        hiding = await self._hiding(partitions, tenant, wanted)
-        key = names.memory if what == "memories" else names.message
-        behind = None if after is None else (after.created, key(tenant, after.id))
-        if not hiding:
-            return await self._merged(partitions, index, rest, skip, limit, behind)
-        rows = [row for row in await self._merged(partitions, index, rest, 0, None, behind) if shown(row, hiding)]
-        return rows[skip : None if limit is None else skip + limit]
+        key = names.message if what == "messages" else names.memory
+        place = None if after is None else (after.created, key(tenant, after.id))
+        return await (await self._select(what, tenant, wanted)).page(skip, limit, place)
 
-    async def _count_owned(self, what: str, tenant: str, wanted: Filter) -> int:
-        partitions, index, rest = self._narrowest(what, tenant, wanted)
-        if await self._hiding(partitions, tenant, wanted):
-            return len(await self._owned(what, tenant, wanted, 0, None))
-        return await self._summed(partitions, index, rest)
+    async def _find_credentials(self, index: str) -> Sequence[Row]:
+        """Ask all partitions. One that cannot answer raises Unavailable only if no other has such a credential."""
+        failures: list[Unavailable] = []
 
-    async def _hiding(self, partitions: Sequence[int], tenant: str, wanted: Filter) -> ErasedBelow:
-        """Return the erasures under way that may hide some of the wanted rows."""
-        hiding = await erased_owners(self._store, partitions, tenant)
-        return {
-            (agent, invoker): below
-            for (agent, invoker), below in hiding.items()
-            if wanted.agent in {None, agent} and wanted.invoker in {None, invoker}
-        }
+        async def read(partition: int) -> Sequence[Row]:
+            try:
+                return [row for _, _, row in await self._store.page(partition, index)]
+            except Unavailable as error:
+                failures.append(error)
+                return []
 
-    async def _merged(
-        self,
-        partitions: Sequence[int],
-        index: str,
-        matches: tuple[Match, ...],
-        skip: int,
-        limit: int | None,
-        after: tuple[int, str] | None = None,
-    ) -> Sequence[Row]:
-        if len(partitions) == 1:
-            page = await self._store.page(partitions[0], index, skip=skip, limit=limit, matches=matches, after=after)
-            return [row for _, _, row in page]
-        enough = None if limit is None else skip + limit
-        pages = await asyncio.gather(
-            *(self._store.page(p, index, limit=enough, matches=matches, after=after) for p in partitions)
-        )
-        merged = heapq.merge(*pages, key=lambda entry: entry[:2])
-        return [row for _, _, row in islice(merged, skip, enough)]
+        rows = [row for page in await gather(map(read, range(self._partitions))) for row in page]
+        if failures and not rows:
+            raise failures[0]
+        return sorted(rows, key=lambda row: row["created"])
 
-    async def _summed(self, partitions: Sequence[int], index: str, matches: tuple[Match, ...]) -> int:
-        return sum(await asyncio.gather(*(self._store.count(p, index, matches) for p in partitions)))
-
-
-def _equal(**fields: str | None) -> tuple[Match, ...]:
-    return tuple(Match(field, text, "equals") for field, text in fields.items() if text is not None)
+    async def _list_credentials(self, what: str, tenant: str | None) -> Sequence[Row]:
+        if tenant is None:
+            sources = [Source(partition, names.index(what)) for partition in range(self._partitions)]
+        else:
+            sources = [Source(self._of_slot(slot_of(tenant)), names.index(what, tenant))]
+        return [row for _, _, row in await merge_pages(self._store, sources)]
 
 
 def _fits(row: Row, wanted: SessionFilter) -> bool:

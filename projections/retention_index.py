@@ -8,7 +8,7 @@ from itertools import takewhile
 
 from mnemolog.domain.erasure.owner import shown
 from mnemolog.domain.ports.retention import Category, DueExtraction, DueRecord, DueTimer, Hidden, Policy
-from mnemolog.domain.ports.storage import Match, Row, Store
+from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
@@ -84,8 +84,8 @@ class StoreDue:
         """Return everything of a tenant that is hidden and not erased yet."""
         found: list[Hidden] = []
         for partition in range(self.partitions):
-            rows = await self._store.page(partition, keys.HIDDEN, matches=[Match("tenant", tenant, "equals")])
-            found += [_hidden(row) for _, _, row in rows]
+            for index, _ in await self._store.names(partition, keys.prefix("hidden", tenant)):
+                found += [_hidden(row) for _, _, row in await self._store.page(partition, index)]
         return found
 
     async def all_hidden(self) -> Sequence[Hidden]:

@@ -48,4 +48,5 @@ def _listed(fact: Fact, key: str, row: dict[str, object], kind: str, found_by: s
         Put(key, row | {"tenant": fact.tenant, "created": fact.time}),
         Rank(key, "credential", keys.index(kind, found_by), fact.time),
         Rank(key, "all", keys.index(f"{kind}s"), fact.time),
+        Rank(key, "tenant", keys.index(f"{kind}s", fact.tenant), fact.time),
     ]

@@ -29,7 +29,7 @@ def view(fact: Fact) -> Sequence[Op]:
             index = keys.index("erased-owners", fact.tenant)
             return [Put(key, row), Rank(key, "tenant", index, fact.ordinal), *waiting(fact, "owner")]
         case OwnerClosed():
-            return [Drop(key), Drop(keys.hidden(fact.tenant, "owner", identifier))]
+            return [Drop(key), Drop(keys.hidden(fact.tenant, "owner", identifier)), *list_finished(fact, "owner")]
         case _:
             return []
 
@@ -39,7 +39,21 @@ def waiting(fact: Fact, kind: str, entry: str = "") -> Sequence[Op]:
     identifier = own_id(fact.stream)
     key = keys.hidden(fact.tenant, kind, identifier, entry)
     row = {"tenant": fact.tenant, "kind": kind, "id": identifier, "entry": entry, "since": fact.time}
-    return [Put(key, row), Rank(key, "hidden", keys.HIDDEN, fact.time)]
+    return [
+        Put(key, row),
+        Rank(key, "hidden", keys.HIDDEN, fact.time),
+        Rank(key, "kind", keys.index("hidden", fact.tenant, kind), fact.time),
+    ]
+
+
+def list_finished(fact: Fact, kind: str, things: int | None = None) -> Sequence[Op]:
+    """Return the changes that list the erasure which this fact ends. The row names no person, and stays."""
+    key = keys.erasure(fact.tenant, own_id(fact.stream))
+    row = {"id": own_id(fact.stream), "kind": kind, "time": fact.time, "actor": fact.actor, "things": things}
+    return [
+        Put(key, row | {"offset": fact.offset}),
+        Rank(key, "tenant", keys.index("erasures", fact.tenant), fact.time),
+    ]
 
 
 async def erased_owners(store: Store, partitions: Sequence[int], tenant: str) -> ErasedBelow:

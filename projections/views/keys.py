@@ -2,7 +2,8 @@
 
 1. A row's key is its tenant and two parts, an event's four. So no key of a tenant `provider/subscriber` equals one of
    the tenant `provider`.
-2. An index is named by a JSON list, so that no text in it can be mistaken for another part.
+2. An index is named by a JSON list, so that no text in it can be mistaken for another part. Where names are
+   listed in the order of a last text, that follows the list as it is: JSON would change the order.
 """
 
 from __future__ import annotations
@@ -26,6 +27,26 @@ POLICIES = '["policies"]'
 def index(*parts: str) -> str:
     """Return the name of an index."""
     return canonical_json.text(list(parts))
+
+
+def prefix(*parts: str) -> str:
+    """Return how the names of all indexes begin that have these parts and more."""
+    return index(*parts)[:-1] + ","
+
+
+def by_invoker(what: str, tenant: str, invoker: str) -> str:
+    """Return the index of a person's memories, messages, spaces, sessions (as participant) or events (as emitter)."""
+    return index(what, tenant, "invoker") + invoker
+
+
+def by_owner(what: str, tenant: str, agent: str, invoker: str) -> str:
+    """Return the index of an owner's memories, messages or conversations."""
+    return index(what, tenant, "owner", invoker) + agent
+
+
+def by_name(what: str, tenant: str, field: str, value: str, agent: str, invoker: str) -> str:
+    """Return the index of an owner's memories with a "key", or messages of a "group"."""
+    return index(what, tenant, field, value, invoker, agent)
 
 
 def memory(tenant: str, identifier: str) -> str:
@@ -68,6 +89,11 @@ def owner(tenant: str, identifier: str) -> str:
     return f"{tenant}/owner/{identifier}"
 
 
+def erasure(tenant: str, identifier: str) -> str:
+    """Return the key of a finished erasure of a person or an owner."""
+    return f"{tenant}/erasure/{identifier}"
+
+
 def hidden(tenant: str, kind: str, identifier: str, entry: str = "") -> str:
     """Return the key of what is hidden and not yet erased: a stream, or of a session the event with this number."""
     return f"{tenant}/hidden/{kind}.{identifier}.{entry}"
@@ -104,11 +130,11 @@ def token(tenant: str, identifier: str) -> str:
 
 
 def stream_of(row: str) -> str | None:
-    """Return the stream whose facts make a row; None for a message, as its key does not tell the conversation."""
+    """Return the stream whose facts make a row; None if its key does not tell."""
     above, _, identifier = row.rpartition("/")
     tenant, _, kind = above.rpartition("/")
     match kind:
-        case "message":
+        case "message" | "erasure":
             return None
         case "event":
             return tenant

@@ -38,7 +38,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 **({} if added.key is None else {"key": added.key}),
                 **elsewhere("known", added.created),
             }
-            named = [] if added.key is None else [keys.index("memories", tenant, "key", agent, invoker, added.key)]
+            named = [] if added.key is None else [keys.by_name("memories", tenant, "key", added.key, agent, invoker)]
             return [
                 Put(key, row),
                 *places(key, "memories", tenant, agent, invoker, fact.time),
@@ -69,8 +69,8 @@ def places(key: str, what: str, tenant: str, agent: str, invoker: str, time: int
     return [
         Rank(key, "tenant", keys.index(what, tenant), time),
         Rank(key, "agent", keys.index(what, tenant, "agent", agent), time),
-        Rank(key, "invoker", keys.index(what, tenant, "invoker", invoker), time),
-        Rank(key, "owner", keys.index(what, tenant, "owner", agent, invoker), time),
+        Rank(key, "invoker", keys.by_invoker(what, tenant, invoker), time),
+        Rank(key, "owner", keys.by_owner(what, tenant, agent, invoker), time),
     ]
 
 

@@ -1,4 +1,7 @@
-"""The view of messages: a row each, listed by tenant, agent, invoker, owner and group in order of creation."""
+"""The view of messages: a row each, listed by tenant, agent, invoker, owner and group in order of creation.
+
+A conversation has a row, too, under the name of its stream (see `conversations.py`).
+"""
 
 from __future__ import annotations
 
@@ -6,9 +9,12 @@ from collections.abc import Sequence
 
 from mnemolog.domain.aggregates.message import MessageAdded, MessageErased, message_of
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank
+from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.memories import elsewhere, places, stored
+
+UNDATED = 1 << 62
+"""The score of a conversation whose newest message may have been erased."""
 
 
 def view(fact: Fact) -> Sequence[Op]:
@@ -32,11 +38,15 @@ def view(fact: Fact) -> Sequence[Op]:
                 **elsewhere("said", added.created),
                 **added.model_dump(include={"name", "title", "given"}, exclude_none=True),
             }
-            group = keys.index("messages", tenant, "group", added.agent, added.invoker, added.group)
+            group = keys.by_name("messages", tenant, "group", added.group, added.agent, added.invoker)
             ops = [
                 Put(key, row),
                 *places(key, "messages", tenant, added.agent, added.invoker, fact.time),
                 Rank(key, "group", group, fact.time),
+                Put(fact.stream, {"agent": added.agent, "invoker": added.invoker, "group": added.group}),
+                Rank(
+                    fact.stream, "recent", keys.by_owner("conversations", tenant, added.agent, added.invoker), fact.time
+                ),
             ]
             if added.title is not None:
                 ops.append(Rank(key, "title", keys.titles(tenant, added.agent, added.invoker, added.group), fact.time))
@@ -44,7 +54,8 @@ def view(fact: Fact) -> Sequence[Op]:
             for nth, given in enumerate(dict.fromkeys(one.id for one in added.given or ())):
                 ops.append(Rank(key, f"given/{nth}", keys.answers(tenant, given), fact.time))
             return ops
-        case MessageErased(took=took):
-            return [Drop(keys.message(tenant, message_of(gone.subject))) for gone in took]
+        case MessageErased(took=took, ended=ended):
+            conversation = Drop(fact.stream) if ended else Rescore(fact.stream, "recent", UNDATED)
+            return [*(Drop(keys.message(tenant, message_of(gone.subject))) for gone in took), conversation]
         case _:
             return []

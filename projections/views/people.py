@@ -9,6 +9,7 @@ from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank
 from mnemolog.projections.views import keys
+from mnemolog.projections.views.erasures import list_finished
 
 
 def view(fact: Fact) -> Sequence[Op]:
@@ -24,8 +25,11 @@ def view(fact: Fact) -> Sequence[Op]:
             return [
                 Put(key, said.model_dump() | about),
                 Rank(key, "user", index, fact.time),
+                Rank(key, "tenant", keys.index("persons", fact.tenant), fact.time),
                 Rank(key, "all", keys.PERSONS, fact.time),
             ]
+        case PersonErased(ends="erasure", things=things):
+            return [Drop(key), *list_finished(fact, "person", len(things))]
         case PersonErased():
             return [Drop(key)]
         case _:

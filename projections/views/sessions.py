@@ -1,6 +1,7 @@
 """The view of sessions and their events, and of when each session's lifecycle strategies are due.
 
 1. A session has a row, listed in its space. An event has a row, ordered by sequence id in its session and its type.
+   Sessions are also listed by participant, and events by emitter.
 2. A deleted session loses its row. The rows of its events are removed when they are erased; until then nobody can read
    them, as reads ask for the session first.
 3. An event's `created` is its concurrency token: the time when it was last written.
@@ -92,7 +93,11 @@ def view(fact: Fact) -> Sequence[Op]:
         case SessionCreated() as created:
             row = {"id": identifier, "version": 1, "created": fact.time} | created.model_dump()
             place = Rank(key, "space", keys.index("sessions", tenant, created.space), fact.time)
-            return [Put(key, row), place, *timers_of_new(key, created.lifecycle_strategies, fact.time)]
+            people = [
+                Rank(key, f"participant {nth}", keys.by_invoker("sessions", tenant, user), fact.time)
+                for nth, user in enumerate(dict.fromkeys(created.participants))
+            ]
+            return [Put(key, row), place, *people, *timers_of_new(key, created.lifecycle_strategies, fact.time)]
         case SessionUpdated() as change:
             changed = "lifecycle_strategies" in change.model_fields_set
             return [
@@ -134,15 +139,26 @@ def _event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
                 Put(key, row),
                 Rank(key, "session", keys.index("events", tenant, session), sequence),
                 _typed(key, tenant, session, appended.type, sequence),
+                _rank_by_speaker(key, fact, appended.emitter),
             ]
         case EventUpdated() as change:
             fields = sent(change)
             fields.pop("tokens", None)
-            put = Put(key, {"created": fact.time} | fields)
-            return [put, _typed(key, tenant, session, change.type, sequence)] if "type" in fields else [put]
+            return [
+                Put(key, {"created": fact.time} | fields),
+                *([_typed(key, tenant, session, change.type, sequence)] if "type" in fields else []),
+                *([_rank_by_speaker(key, fact, fields["emitter"])] if "emitter" in fields else []),
+            ]
         case _:
             return [Drop(key), *waiting(fact, "event", str(sequence))]
 
 
 def _typed(key: str, tenant: str, session: str, kind: str, sequence: int) -> Op:
     return Rank(key, "type", keys.index("events", tenant, session, "type", kind), sequence)
+
+
+def _rank_by_speaker(key: str, fact: Fact, emitter: Mapping[str, Any] | None) -> Op:
+    speaker = (emitter or {}).get("id")
+    if speaker is None:
+        return Unrank(key, "speaker")
+    return Rank(key, "speaker", keys.by_invoker("events", fact.tenant, speaker), fact.time)

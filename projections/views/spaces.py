@@ -22,7 +22,7 @@ def view(fact: Fact) -> Sequence[Op]:
             row = {"id": identifier, "created": fact.time} | created.model_dump()
             return [
                 Put(key, row),
-                Rank(key, "user", keys.index("spaces", fact.tenant, created.user), fact.time),
+                Rank(key, "user", keys.by_invoker("spaces", fact.tenant, created.user), fact.time),
                 Rank(key, "tenant", keys.index("spaces", fact.tenant), fact.time),
             ]
         case SpaceUpdated() as change:

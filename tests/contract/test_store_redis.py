@@ -435,7 +435,7 @@ async def test_a_dropped_row_leaves_no_key_behind(corner: Corner) -> None:
         Put("b", {}),
         Rank("c", "f", "k", 2),
     )
-    assert len(await corner.keys()) == 7
+    assert len(await corner.keys()) == 8
     await write(store, Drop("a"), Drop("b"), Drop("c"))
     assert await corner.keys() == [f"{corner.app}:1:{{p0}}:at"]
     await store.close()

@@ -33,8 +33,8 @@ _OWNED = {"agent", "invoker"}
 _TIMES = {"created", "updated"}
 _OF_VIEWS = {"text_version", "touched", "ordinal"}
 
-_WAITING = {"hidden", "owner", "person"}
-"""Rows that track erasures in progress. No read ever shows them."""
+_INTERNAL = {"hidden", "owner", "person", "erasure", "group"}
+"""Rows that track erasures or order conversations: they are no part of a state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,7 +240,7 @@ class _Replay:
 
     def _readable(self, row: PastRow, rows: Mapping[str, Any], erasing: ErasedBelow) -> bool:
         """Return whether reads showed a row: its owner is asked about, and neither it nor a parent is hidden."""
-        if row.kind in _WAITING:
+        if row.kind in _INTERNAL:
             return False
         if row.fields.keys() >= _OWNED:
             whose = (row.fields["agent"], row.fields["invoker"])

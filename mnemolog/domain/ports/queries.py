@@ -325,8 +325,8 @@ class Queries(Protocol):
         """Return the events with these sequence ids, in this order."""
         ...
 
-    async def clients(self, identifier: str) -> Sequence[ClientRow]:
-        """Return the valid clients with this id: at most one per tenant."""
+    async def clients(self, identifier: str, tenant: str | None = None) -> Sequence[ClientRow]:
+        """Return the valid clients with this id: at most one per tenant. With `tenant`, only its own."""
         ...
 
     async def token(self, sha256: str) -> TokenRow | None:

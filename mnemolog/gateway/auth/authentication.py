@@ -138,7 +138,7 @@ async def _by_client(gateway: Gateway, credential: str) -> Principal | None:
     claims = _claims(gateway, credential)
     if claims is None:
         return None
-    for row in await gateway.ports.queries.clients(claims["sub"]):
+    for row in await gateway.ports.queries.clients(claims["sub"], claims["zone"]):
         if row["tenant"] == claims["zone"] and row["created"] == claims["made"] and not ended(gateway, row):
             rights = client_rights(row["roles"], admin=row["admin"])
             return Principal(claims["tenant"], f"client/{row['id']}", rights=rights)

@@ -345,7 +345,7 @@ class World:
         del tenant
         return [self.written.get(session, {}).get(sequence) for sequence in sequences]
 
-    async def clients(self, identifier: str) -> Sequence[ClientRow]:
+    async def clients(self, identifier: str, _tenant: str | None = None) -> Sequence[ClientRow]:
         """Return the clients with an id."""
         if self.away:
             raise Unavailable

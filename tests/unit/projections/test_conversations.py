@@ -10,12 +10,19 @@ from typing import Any
 import pytest
 
 from mnemolog.domain.ports.queries import Filter, PageEnd, Talk
-from mnemolog.projections.conversations import talks_of
 from mnemolog.projections.queries import StoreQueries
 from tests import wishes
 from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
+
+
+def talks_of(messages):
+    groups = {}
+    for row in messages:
+        groups.setdefault((row["agent"], row["group"]), []).append(row)
+    talks = [Talk(rows[0], rows[-1], len(rows)) for rows in groups.values()]
+    return sorted(talks, key=lambda talk: (talk.last["created"], talk.last["id"]), reverse=True)
 
 
 def paged(queries: StoreQueries, wanted: Filter, limit: int) -> list[Talk]:
@@ -54,7 +61,7 @@ def test_the_list_is_that_of_all_messages(seed: int, partitions: int) -> None:
         line.say(wishes.delete_message(row["id"]))
     line.project()
     for wanted in (Filter(invoker="ann"), Filter("a", "ann"), Filter(invoker="bob"), Filter(invoker="nobody")):
-        expected = talks_of(asyncio.run(queries.messages("acme", wanted, 0, None)), None, "acme")
+        expected = talks_of(asyncio.run(queries.messages("acme", wanted, 0, None)))
         for limit in (1, 3, 100):
             assert paged(queries, wanted, limit) == expected
 
@@ -62,8 +69,8 @@ def test_the_list_is_that_of_all_messages(seed: int, partitions: int) -> None:
 def test_a_long_conversation_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
     """The number of rows that are read depends on the conversations, not on their messages."""
     line = Pipeline()
-    for talk in range(5):
-        for _ in range(200):
+    for _ in range(40):
+        for talk in range(5):
             line.say(wishes.add_message("hello", group=f"g{talk}"))
     line.project()
     read, page = list[int](), line.store.page
@@ -75,5 +82,5 @@ def test_a_long_conversation_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> 
 
     monkeypatch.setattr(line.store, "page", counted)
     talks = paged(StoreQueries(line.store), Filter(invoker="ann"), 100)
-    assert [(talk.last["group"], talk.messages) for talk in talks] == [(f"g{n}", 200) for n in (4, 3, 2, 1, 0)]
-    assert sum(read) < 250
+    assert [(talk.last["group"], talk.messages) for talk in talks] == [(f"g{n}", 40) for n in (4, 3, 2, 1, 0)]
+    assert sum(read) < 25

@@ -41,8 +41,8 @@ def test_guarantee_7_a_person_is_not_listed_if_the_erasure_ends_meanwhile(monkey
         await deployment.say(EraseOwner(target=Owner(agent="bot", invoker="ann")))
         names = deployment.store.names
 
-        async def slowly(partition: int, beginning: str) -> Sequence[tuple[str, int]]:
-            found = await names(partition, beginning)
+        async def slowly(partition: int, beginning: str, **page) -> Sequence[tuple[str, int]]:
+            found = await names(partition, beginning, **page)
             await _erased(deployment)
             return found
 

@@ -106,7 +106,7 @@ def test_what_is_hidden_waits_by_since_when_until_it_has_ended() -> None:
         for record in proposed:
             story.when(decode_command(record).command, by=ACTOR)
     assert index(story, keys.HIDDEN) == []
-    assert views(story).all_rows[0] == {}
+    assert [key for key in views(story).all_rows[0] if "/erasure/" not in key] == []
 
 
 def test_a_large_memory_and_a_large_event_wait_until_their_last_range(monkeypatch: pytest.MonkeyPatch) -> None:

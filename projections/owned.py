@@ -1,0 +1,220 @@
+"""List and count memories or messages: choose the narrowest indexes, merge them, and leave out what is being erased.
+
+1. With agent and invoker there is one index, in one partition. For a key or a conversation's name, the names of the
+   indexes tell which owners have it. Other conditions are checked row by row.
+2. Times never fall within a slot, so what an erasure hides comes first in its owner's indexes, and is skipped unread.
+   In the index of a tenant or an agent it is read and left out, until the page is full.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from collections.abc import Awaitable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple, TypeVar
+
+from mnemolog.domain.erasure.owner import ErasedBelow, shown
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.ports.queries import Filter
+from mnemolog.domain.ports.storage import Match, Row, Store
+from mnemolog.domain.values.ids import partition_of, slot_of
+from mnemolog.projections.stores.matching import meeting
+from mnemolog.projections.views import keys
+from mnemolog.projections.views.erasures import erased_owners
+
+_OWNERS = 32
+"""If more owners in a partition use a key or a name, it is so common that a wider index finds it sooner."""
+_STEP = 500
+_ATTEMPTS = 3
+_T = TypeVar("_T")
+
+Place = tuple[int, str]
+"""Where a row is in an index: its score and its key."""
+IndexEntry = tuple[int, str, Row]
+
+
+class Source(NamedTuple):
+    """An index in a partition, and what its rows must match. `owner`: their common agent and invoker, if any."""
+
+    partition: int
+    name: str
+    matches: tuple[Match, ...] = ()
+    owner: tuple[str, str] | None = None
+
+
+def match_fields(**fields: str | None) -> tuple[Match, ...]:
+    """Return the matches for fields that must equal these texts; None means any."""
+    return tuple(Match(field, text, "equals") for field, text in fields.items() if text is not None)
+
+
+async def gather(reads: Iterable[Awaitable[_T]]) -> Sequence[_T]:
+    """Await reads side by side; a single one, as in every data folder, without the cost of a task."""
+    pending = list(reads)
+    return [await pending[0]] if len(pending) == 1 else await asyncio.gather(*pending)
+
+
+async def merge_pages(
+    store: Store,
+    sources: Sequence[Source],
+    *,
+    skip: int = 0,
+    limit: int | None = None,
+    after: Place | None = None,
+    newest_first: bool = False,
+) -> Sequence[IndexEntry]:
+    """Return a page of several indexes as if they were one."""
+    each, skip = (skip, 0) if len(sources) == 1 else (0, skip)
+    end = None if limit is None else skip + limit
+    pages = await gather(
+        store.page(partition, name, skip=each, limit=end, matches=matches, after=after, newest_first=newest_first)
+        for partition, name, matches, _ in sources
+    )
+    return _merge(pages, skip, end, newest_first=newest_first)
+
+
+async def find_agents(store: Store, partitions: int, what: str, tenant: str, invoker: str) -> Sequence[Source]:
+    """Return an invoker's index for each agent that has such rows."""
+    prefix = keys.by_owner(what, tenant, "", invoker)
+    found = await gather(store.names(partition, prefix) for partition in range(partitions))
+    return [
+        Source(partition, name, owner=(name.removeprefix(prefix), invoker))
+        for partition, names in enumerate(found)
+        for name, _ in names
+    ]
+
+
+@dataclass(frozen=True, slots=True)
+class OwnedRows:
+    """The rows that a filter selects. `hidden` has the unfinished erasures that concern them."""
+
+    store: Store
+    partitions: int
+    what: str
+    tenant: str
+    sources: Sequence[Source]
+    hidden: ErasedBelow
+
+    async def page(self, skip: int, limit: int | None, after: Place | None = None) -> Sequence[Row]:
+        """Return rows by time of creation, then key."""
+        if self.hidden:
+            end = None if limit is None else skip + limit
+            entries = _merge(await gather(self._visible(source, end, after) for source in self.sources), skip, end)
+        else:
+            entries = await merge_pages(self.store, self.sources, skip=skip, limit=limit, after=after)
+        return [row for _, _, row in entries]
+
+    async def latest(self, limit: int) -> Sequence[Row]:
+        """Return the last rows of a single owner, oldest first."""
+        entries = await merge_pages(self.store, self.sources, limit=limit, newest_first=True)
+        return [row for _, _, row in reversed(entries) if shown(row, self.hidden)]
+
+    async def count(self) -> int:
+        """Count the rows."""
+        return sum(await gather(map(self._count, self.sources)))
+
+    async def hidden_until(self, source: Source) -> int:
+        """Return the time of the newest hidden row in an owner's index, or 0. All older ones are hidden, too."""
+        after, size = None, 1
+        while page := await self.store.page(source.partition, source.name, limit=size, after=after, newest_first=True):
+            for time, _, row in page:
+                if not shown(row, self.hidden):
+                    return time
+            after, size = page[-1][:2], min(4 * size, _STEP)
+        return 0
+
+    async def _visible(self, source: Source, limit: int | None, after: Place | None = None) -> Sequence[IndexEntry]:
+        """Return at least `limit` entries that no erasure hides, or all."""
+        if source.owner in self.hidden:
+            begun = (await self.hidden_until(source), "")
+            after = max(begun, after or begun)
+        found, size = list[IndexEntry](), min(limit or _STEP, _STEP)
+        while limit is None or len(found) < limit:
+            page = await merge_pages(self.store, [source], limit=size, after=after)
+            found += [entry for entry in page if shown(entry[2], self.hidden)]
+            if len(page) < size:
+                break
+            after, size = page[-1][:2], min(4 * size, _STEP)
+        return found
+
+    async def _count(self, source: Source) -> int:
+        hidden = [
+            Source(source.partition, keys.by_owner(self.what, self.tenant, *owner), owner=owner)
+            for owner in self.hidden
+            if source.owner in {None, owner}
+            and partition_of(slot_of(self.tenant, *owner), self.partitions) == source.partition
+        ]
+        if not hidden:
+            return await self.store.count(source.partition, source.name, source.matches)
+        # Subtracting is right only if the erasure took nothing between the counts.
+        for _ in range(_ATTEMPTS if self._includes_whole_owners(source) else 0):
+            before = await self._sizes(hidden)
+            total = await self.store.count(source.partition, source.name)
+            if before == await self._sizes(hidden):
+                return total - sum(before) + sum([len(await self._visible(one, None)) for one in hidden])
+        return len(await self._visible(source, None))
+
+    def _includes_whole_owners(self, source: Source) -> bool:
+        return source.owner is None and not source.matches and source.name.startswith(keys.prefix(self.what))
+
+    async def _sizes(self, sources: Sequence[Source]) -> Sequence[int]:
+        return await gather(self.store.count(source.partition, source.name) for source in sources)
+
+
+async def select_owned(store: Store, partitions: int, what: str, tenant: str, wanted: Filter) -> OwnedRows:
+    """Select a tenant's "memories", "messages" or "conversations"."""
+    agent, invoker = wanted.agent, wanted.invoker
+    where: Sequence[int] = range(partitions)
+    if agent is not None and invoker is not None:
+        where = [partition_of(slot_of(tenant, agent, invoker), partitions)]
+    erased = await erased_owners(store, where, tenant)
+    hidden = {
+        owner: below for owner, below in erased.items() if agent in {None, owner[0]} and invoker in {None, owner[1]}
+    }
+    if wanted.given is not None:
+        owned = match_fields(agent=agent, invoker=invoker, group=wanted.group)
+        sources: Sequence[Source] = [
+            Source(partition, keys.answers(tenant, wanted.given), owned) for partition in where
+        ]
+    elif wanted.group is not None or wanted.key is not None:
+        found = await gather(_find_named(store, partition, what, tenant, wanted) for partition in where)
+        sources = [source for some in found for source in some]
+    elif agent is None and invoker is not None and (hidden or what == "conversations"):
+        sources = await find_agents(store, partitions, what, tenant, invoker)
+    else:
+        sources = [_source_of(partition, what, tenant, agent, invoker) for partition in where]
+    if rest := match_fields(role=wanted.role) + wanted.contains + meeting(wanted.where):
+        sources = [source._replace(matches=source.matches + rest) for source in sources]
+    return OwnedRows(store, partitions, what, tenant, sources, hidden)
+
+
+def _source_of(partition: int, what: str, tenant: str, agent: str | None, invoker: str | None) -> Source:
+    if invoker is None:
+        return Source(
+            partition, keys.index(what, tenant) if agent is None else keys.index(what, tenant, "agent", agent)
+        )
+    if agent is None:
+        return Source(partition, keys.by_invoker(what, tenant, invoker))
+    return Source(partition, keys.by_owner(what, tenant, agent, invoker), owner=(agent, invoker))
+
+
+async def _find_named(store: Store, partition: int, what: str, tenant: str, wanted: Filter) -> Sequence[Source]:
+    """Return a partition's sources for a conversation's name or a memory's key."""
+    agent, invoker = wanted.agent, wanted.invoker
+    field, value = ("group", wanted.group) if wanted.group is not None else ("key", wanted.key or "")
+    if agent is not None and invoker is not None:
+        return [Source(partition, keys.by_name(what, tenant, field, value, agent, invoker), owner=(agent, invoker))]
+    prefix = keys.prefix(what, tenant, field, value, *([] if invoker is None else [invoker]))
+    names = await store.names(partition, prefix, limit=_OWNERS + 1)
+    if len(names) > _OWNERS:
+        return [_source_of(partition, what, tenant, agent, invoker)._replace(matches=match_fields(**{field: value}))]
+    parsed = [(name, *canonical_json.reread(name)[-2:]) for name, _ in names]
+    return [Source(partition, name, owner=(keeper, user)) for name, user, keeper in parsed if agent in {None, keeper}]
+
+
+def _merge(
+    pages: Sequence[Sequence[IndexEntry]], skip: int, end: int | None, *, newest_first: bool = False
+) -> Sequence[IndexEntry]:
+    if len(pages) == 1:
+        return pages[0][skip:end]
+    return list(heapq.merge(*pages, key=lambda entry: entry[:2], reverse=newest_first))[skip:end]
