@@ -15,6 +15,9 @@ PORT ?= 8080
 DATA ?= ./mnemolog-data
 ARGS ?=
 
+# The tests start hundreds of processes. Without bytecode, each would compile its libraries anew.
+unexport PYTHONDONTWRITEBYTECODE
+
 VENV := .venv
 PY := $(VENV)/bin/python
 SERVER := $(VENV)/.server

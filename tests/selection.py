@@ -3,11 +3,14 @@
 1. `SLOW` is the whole difference between `make test` and `make test-all`: a test that it names has the marker `slow`.
 2. Side by side, the tests of a file stay in one process, and those on one deployment do, so that it starts once. There
    are two on Kafka, because half of the slow tests need one, and they wait more than they compute.
-3. With `--minutes`, what has not begun by then is skipped, and the last lines say how much of which file.
+3. With `--minutes`, slow tests that have not begun by then are skipped, and the last lines say how many of which file.
+   `--rotate` varies which come first. Quick and essential tests are never cut.
 """
 
 from __future__ import annotations
 
+import gc
+import random
 import re
 import time
 from collections import Counter
@@ -26,6 +29,12 @@ SLOW = {
 """What `make test` leaves out, and why."""
 SMOKE = r"tests/sdk/test_(sap|datarobot)_guide.*\[kafka\b"
 """Of these, what it runs all the same: both official clients on the distributed runtime."""
+ESSENTIAL = (
+    SMOKE,
+    r"tests/system/test_kill\.py::test_guarantee_9_",
+    r"tests/system/test_killing\.py::test_guarantee_9_.*\[sequencer\]",
+)
+"""What CI cannot pass without: both SDKs on Kafka, and kill -9 under load on both runtimes."""
 SECOND = r"tests/sdk/test_(?!sap_guide)[m-z]"
 """The tests on Kafka's second deployment; none that `make test` runs."""
 _LIMIT = "the time limit came first"
@@ -33,44 +42,80 @@ _BEGUN = pytest.StashKey[float]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the time limit."""
-    parser.addoption("--minutes", type=float, help="skip the tests that have not begun after so many minutes")
+    parser.addoption("--minutes", type=float, help="skip the slow tests that have not begun after so many minutes")
+    parser.addoption("--rotate", metavar="SEED", help="run the files in an order made from this, such as a commit")
+    parser.addoption("--essential", action="store_true", help="fail if an essential test is missing or skipped")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Note when the run began."""
     config.stash[_BEGUN] = time.monotonic()
+    if config.getoption("--rotate"):
+        config.option.loadscopereorder = False  # or xdist would always begin with the largest group
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark what is slow, before `-m` selects, and what stays together, for `--dist loadgroup`."""
     for item in items:
         named = any(re.match(name, item.nodeid) for name in SLOW) and not re.match(SMOKE, item.nodeid)
         if named or "pytorch" in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.slow)
         item.add_marker(pytest.mark.xdist_group(_group(item.nodeid)))
+    for pattern in ESSENTIAL if config.getoption("--essential") else ():
+        if not any(re.match(pattern, item.nodeid) for item in items):
+            message = f"no test matches {pattern}, which is essential"
+            raise pytest.UsageError(message)
+    if seed := config.getoption("--rotate"):
+        first = {item.path for item in items if _is_essential(item)}
+        items.sort(key=lambda item: (item.path not in first, random.Random(seed + _file(item.nodeid)).random()))
+
+
+def pytest_collection_finish() -> None:
+    """Spare the garbage collector the millions of objects that the frameworks' imports have made."""
+    gc.freeze()
+
+
+def _is_essential(item: pytest.Item) -> bool:
+    return any(re.match(pattern, item.nodeid) for pattern in ESSENTIAL)
+
+
+def _file(test: str) -> str:
+    return test.partition("::")[0]
 
 
 def _group(test: str) -> str:
     """Name the group of a test: its deployment, its simulated worlds, else its file."""
     shared = re.search(r"\[(kafka|secured|seeds \d+)\b", test)
     if shared is None:
-        return test.partition("::")[0]
+        return _file(test)
     return "second kafka" if shared[1] == "kafka" and re.match(SECOND, test) else shared[1]
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip what would begin too late."""
     minutes = item.config.getoption("--minutes")
-    if minutes is not None and time.monotonic() - item.config.stash[_BEGUN] > minutes * 60:
+    may_wait = minutes is not None and item.get_closest_marker("slow") and not _is_essential(item)
+    if may_wait and time.monotonic() - item.config.stash[_BEGUN] > minutes * 60:
         pytest.skip(_LIMIT)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    """Fail an essential test that was skipped, for example because Kafka did not start."""
+    report = yield
+    if report.skipped and item.config.getoption("--essential") and _is_essential(item):
+        report.outcome, report.longrepr = "failed", f"This test is essential. {report.longrepr[2]}"
+    return report
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Say what the time limit has left out."""
-    skipped = [report for report in terminalreporter.stats.get("skipped", []) if _LIMIT in str(report.longrepr)]
-    if skipped:
-        terminalreporter.section(f"{len(skipped)} tests not run: {_LIMIT}")
-        for file, count in Counter(report.nodeid.partition("::")[0] for report in skipped).items():
-            terminalreporter.write_line(f"{file}: {count}")
+    """Say what was skipped: a line for each reason, and for each file that the time limit has cut."""
+    reasons: Counter[str] = Counter()
+    for report in terminalreporter.stats.get("skipped", []):
+        reason = report.longrepr[2].removeprefix("Skipped: ").partition("\n")[0]
+        reasons[f"{reason}: {_file(report.nodeid)}" if reason == _LIMIT else reason] += 1
+    if reasons:
+        terminalreporter.section("skipped")
+        for reason, count in sorted(reasons.items()):
+            terminalreporter.write_line(f"{count:4} {reason}")

@@ -26,6 +26,7 @@ from mnemolog.producers import Invalid
 from mnemolog.producers.signing import KeyFile
 from mnemolog.producers.wishes import parsed
 from mnemolog.service.errors import ServiceError
+from tests.signing import granted
 
 pytestmark = pytest.mark.unit
 FIELDS = {"agentID": "agent", "invokerID": "invoker", "content": "content", "metadata": "metadata"}
@@ -35,7 +36,13 @@ COMMAND = {
     "parts": [{"content": "text", "metadata": {"n": 1.5}}],
     "key": "k",
 }
-EVENT = {"specversion": "1.0", "id": "e", "type": COMMAND["type"], "source": "s", "data": {"target": {}, "parts": [{}]}}
+EVENT = {
+    "specversion": "1.0",
+    "id": "e",
+    "type": COMMAND["type"],
+    "source": "s",
+    "data": {"target": COMMAND["target"], "parts": COMMAND["parts"]},
+}
 MANIFEST = {"format": "mnemolog/export/1", "created": "2026-12-18T00:00:00.000000Z", "chosen": {}, "facts": 3}
 ERASURES = [
     {"format": "mnemolog/erasures/1", "created": "2026-12-18T00:00:00.000000Z"},
@@ -75,6 +82,11 @@ def erasures(raw: bytes, folder: Path) -> object:
     return erasure_list.read(folder / "list")
 
 
+def check_grant(raw, _):
+    if read_grant(raw.decode("latin-1")) is None:
+        raise Malformed
+
+
 def condition(asked: object) -> object:
     """Read a condition, and ask it."""
     return conditions.parse(asked).holds({"a": {"b": 3}, "c": "x"}) if isinstance(asked, dict) else None
@@ -83,14 +95,18 @@ def condition(asked: object) -> object:
 PARSERS: dict[str, tuple[bytes, Callable[[bytes, Path], object], tuple[type[Exception], ...]]] = {
     "a published command": (json.dumps(COMMAND).encode(), of_json(parsed), (Invalid, ValueError)),
     "a CloudEvent": (json.dumps(EVENT).encode(), of_json(cloud_event.read), (Malformed, ValueError)),
-    "a condition": (b'{"a.b": {"$gte": 1, "$in": [1, 3]}, "c": "x"}', of_json(condition), (ValueError,)),
+    "a condition": (
+        b'{"a.b": {"$gte": 1, "$in": [1, 3]}, "$or": [{"c": "x"}, {"t": {"lt": "2026-01-01T00:00Z"}}]}',
+        of_json(condition),
+        (ValueError,),
+    ),
     "a filter": (
         b"agentID eq 'a''b' and contains(content,'x') and invokerID eq 'i'",
         lambda raw, _: parse_filter(raw.decode("utf-8", "replace"), FIELDS),
         (ServiceError,),
     ),
     "a key file": (json.dumps(KEY).encode(), lambda raw, _: KeyFile(json_of(raw)), (Malformed, Invalid)),
-    "a grant": (json.dumps({**KEY, "ends": "2026"}).encode(), lambda raw, _: read_grant(raw.decode("latin-1")), ()),
+    "a grant": (granted().encode(), check_grant, (Malformed,)),
     "an export's manifest": (json.dumps(MANIFEST).encode(), lambda raw, _: ExportManifest.parse(raw), (Malformed,)),
     "a list of erasures": (b"".join(json.dumps(one).encode() + b"\n" for one in ERASURES), erasures, (Malformed,)),
 }
@@ -116,8 +132,9 @@ def changed(raw: bytes, chance: random.Random) -> bytes:
 @pytest.mark.parametrize("rounds", [600, 20_000])
 @pytest.mark.parametrize("name", PARSERS)
 def test_whatever_comes_is_a_value_or_the_error_that_is_named(name: str, rounds: int, tmp_path: Path) -> None:
-    """The sample itself is read, or refused by name; of the changed ones some are refused."""
+    """The sample itself is read; of the changed ones some are refused."""
     sample, read, refusals = PARSERS[name]
+    read(sample, tmp_path)
     chance, refused = random.Random(f"{name} {rounds}"), 0
     for _ in range(rounds):
         raw = changed(sample, chance)
@@ -128,4 +145,4 @@ def test_whatever_comes_is_a_value_or_the_error_that_is_named(name: str, rounds:
         except Exception as error:
             message = f"{name}: {raw!r}"
             raise AssertionError(message) from error
-    assert refused or not refusals
+    assert refused
