@@ -48,13 +48,12 @@ nav:
       - Auditing: audit.md
       - The format of proofs: audit-format.md
       - Guarantees: guarantees.md
-      - Their tests: guarantee-tests.md
       - Security: security.md
   - Reference:
       - Configuration: configuration.md
       - Command line: cli.md
       - Routes: routes.md
-      - Figures: figures.md
+      - Metrics: metrics.md
       - Schemas: schemas.md
       - Glossary: glossary.md
   - Inside:

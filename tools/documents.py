@@ -1,7 +1,7 @@
 """Generate documents from code. `make docs` writes them, and a test checks that they are up to date.
 
-These are the tables of topics and rights, the pages about the command line and the settings, the contract for other
-languages, and the list of tests under each guarantee.
+These are the tables of topics and rights, the pages about the command line and the settings, and the contract for
+other languages.
 """
 
 from __future__ import annotations
@@ -18,16 +18,13 @@ from mnemolog.domain.values.topics import TOPICS
 from mnemolog.runtime.settings.reference import reference
 from tools import contract, processing
 
-_TEST = re.compile(r"def (test_guarantee_(\d+)_\w+)")
-
 
 def documents(root: Path) -> Mapping[Path, str]:
     """Return the expected contents of all generated documents."""
-    readme, guarantees, security = root / "README.md", root / "docs" / "guarantees.md", root / "SECURITY.md"
+    flow, security = root / "docs" / "flow.md", root / "SECURITY.md"
     return {
-        readme: _between(readme.read_text("utf-8"), "topics", topics_table()),
+        flow: _between(flow.read_text("utf-8"), "topics", topics_table()),
         security: _between(security.read_text("utf-8"), "rights", rights_table()),
-        guarantees: with_tests(guarantees.read_text("utf-8"), root / "tests"),
         root / "docs" / "cli.md": command_line(),
         root / "docs" / "configuration.md": reference(),
         root / "docs" / "processing.md": processing.page(),
@@ -62,21 +59,6 @@ def rights_table() -> str:
         cells = [(said if right in rights else "") if rights else "yes" for right, said in columns.items()]
         lines.append(f"| {', '.join(routes)} | {' | '.join(cells)} |")
     return "\n".join(lines)
-
-
-def with_tests(text: str, tests: Path) -> str:
-    """Return the page of guarantees, with the tests for each number."""
-    found: dict[str, list[str]] = {}
-    for path in sorted(tests.rglob("test_*.py")):
-        for name, number in _TEST.findall(path.read_text("utf-8")):
-            found.setdefault(number, []).append(f"- `{path.relative_to(tests.parent)}::{name}`")
-
-    def tested(match: re.Match[str]) -> str:
-        number = match[1]
-        listed = "\n".join(found.get(number, ["- none yet: what it needs is not part of this version"]))
-        return f"Tested by: `pytest -k guarantee_{number}_`\n\n{listed}\n"
-
-    return re.sub(r"Tested by: `pytest -k guarantee_(\d+)_`\n(?:\n(?:- .*\n)+)?", tested, text)
 
 
 def command_line() -> str:

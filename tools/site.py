@@ -3,13 +3,11 @@
 The documents stay at their places in the repository. They are copied, with these changes:
 
 1. Links between documents lead to their pages. Links to other files lead to copies of them.
-2. The tests under a guarantee are linked to their source code, which has a page of its own.
-3. Metrics, routes and schemas get pages that are generated from the code.
+2. Metrics, routes and schemas get pages that are generated from the code.
 """
 
 from __future__ import annotations
 
-import ast
 import posixpath
 import re
 import shutil
@@ -29,11 +27,7 @@ _MOVED = {
     "docs/adr/README.md": "adr/index.md",
 }
 _LINK = re.compile(r"\]\((?!https?:|mailto:|#)([^)#\s]+)(#[^)]*)?\)")
-_TEST = re.compile(r"`(tests/[\w/]+\.py)::(test_guarantee_\w+)`")
-_TESTS = "guarantee-tests.md"
 _SCHEMAS = "docs/schemas"
-_FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
-
 _AS_THEY_ARE = (".json", ".png")
 """Files below `docs` that are copied unchanged."""
 
@@ -44,14 +38,13 @@ def gather(root: Path, to: Path) -> None:
     pages = _pages(root)
     for source, page in pages.items():
         text = (root / source).read_text("utf-8")
-        _write(to / page, _tested(_linked(root, to, source, text, pages)))
+        _write(to / page, _adapt_links(root, to, source, text, pages))
     for path in sorted(path for kind in _AS_THEY_ARE for path in (root / "docs").rglob(f"*{kind}")):
         target = to / path.relative_to(root / "docs")
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(path, target)
-    _write(to / _TESTS, _sources(root))
     _write(to / "schemas.md", _schemas(root))
-    _write(to / "figures.md", _figures())
+    _write(to / "metrics.md", _metrics())
     _write(to / "routes.md", _routes())
 
 
@@ -61,11 +54,11 @@ def _pages(root: Path) -> Mapping[str, str]:
     return {document: document.removeprefix("docs/") for document in documents} | _MOVED
 
 
-def _linked(root: Path, to: Path, source: str, text: str, pages: Mapping[str, str]) -> str:
+def _adapt_links(root: Path, to: Path, source: str, text: str, pages: Mapping[str, str]) -> str:
     """Return a document with its links adapted to the site."""
     here = posixpath.dirname(pages[source])
 
-    def led(match: re.Match[str]) -> str:
+    def adapt_link(match: re.Match[str]) -> str:
         target = posixpath.normpath(posixpath.join(posixpath.dirname(source), match[1]))
         if (root / target / "README.md").is_file():
             target = posixpath.join(target, "README.md")
@@ -75,13 +68,13 @@ def _linked(root: Path, to: Path, source: str, text: str, pages: Mapping[str, st
         if page is None and target.startswith("docs/") and target.endswith(_AS_THEY_ARE):
             page = target.removeprefix("docs/")
         if page is None:
-            page = _copied(root, to, source, target)
+            page = _copy_as_text(root, to, source, target)
         return f"]({posixpath.relpath(page, here or '.')}{match[2] or ''})"
 
-    return _LINK.sub(led, text)
+    return _LINK.sub(adapt_link, text)
 
 
-def _copied(root: Path, to: Path, source: str, target: str) -> str:
+def _copy_as_text(root: Path, to: Path, source: str, target: str) -> str:
     """Copy a file of the repository as text, which browsers can show; return its path."""
     if not (root / target).is_file():
         message = f"{source} links to {target}, which is not there"
@@ -92,26 +85,6 @@ def _copied(root: Path, to: Path, source: str, target: str) -> str:
     return page
 
 
-def _tested(text: str) -> str:
-    return _TEST.sub(lambda match: f"[`{match[1]}::{match[2]}`]({_TESTS}#{match[2]})", text)
-
-
-def _sources(root: Path) -> str:
-    """Return a page with the source code of all tests of guarantees."""
-    said = "The source of each test that [the guarantees](guarantees.md) name."
-    parts = [f"# The tests of the guarantees\n\n{said}\n"]
-    listed = _TEST.findall((root / "docs" / "guarantees.md").read_text("utf-8"))
-    for file in dict.fromkeys(file for file, _ in listed):
-        source = (root / file).read_text("utf-8")
-        functions = {node.name: node for node in ast.walk(ast.parse(source)) if isinstance(node, _FUNCTIONS)}
-        for name in dict.fromkeys(name for of, name in listed if of == file):
-            code = ast.get_source_segment(source, functions[name])
-            parts.append(
-                f"## `{name}` {{#{name}}}\n\n`{file}`, line {functions[name].lineno}\n\n```python\n{code}\n```\n"
-            )
-    return "\n".join(parts)
-
-
 def _schemas(root: Path) -> str:
     """Return a page that lists the schemas of commands and facts."""
     files = [path.relative_to(root / "docs").as_posix() for path in sorted((root / _SCHEMAS).rglob("*.json"))]
@@ -119,7 +92,7 @@ def _schemas(root: Path) -> str:
     return "\n".join(["# Schemas\n", f"{said}\n", *(f"- [`{file}`]({file})" for file in files), ""])
 
 
-def _figures() -> str:
+def _metrics() -> str:
     """Return a page of all metrics with their labels."""
     from prometheus_client import CollectorRegistry
 
@@ -136,9 +109,9 @@ def _figures() -> str:
         return found
 
     table = [*rows(Standing().registry), *rows(Metrics().registry)]
-    head = ["| Figure | Kind | Labels | What it says |", "|---|---|---|---|"]
-    said = "All figures at `/metrics`. [Operations](operations.md#figures) explains the most important ones."
-    return "\n".join(["# Figures\n", f"{said}\n", *head, *sorted(table), ""])
+    head = ["| Metric | Kind | Labels | What it says |", "|---|---|---|---|"]
+    said = "All metrics at `/metrics`. [Operations](operations.md#metrics) explains the most important ones."
+    return "\n".join(["# Metrics\n", f"{said}\n", *head, *sorted(table), ""])
 
 
 def _routes() -> str:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+import shlex
 from pathlib import Path
 
 import pytest
 
-from tools.documents import documents, main
+from mnemolog.cli.main import parser
+from tools.documents import main
 
 pytestmark = pytest.mark.unit
 ROOT = Path(__file__).parents[3]
@@ -22,14 +24,12 @@ def test_generated_documents_are_up_to_date() -> None:
 def test_a_stale_document_is_noticed(tmp_path: Path) -> None:
     """A document that says something else fails the check, and writing mends it."""
     (tmp_path / "docs").mkdir()
-    (tmp_path / "tests").mkdir()
-    (tmp_path / "README.md").write_text("<!-- topics: x -->\nold\n<!-- /topics -->\n")
+    (tmp_path / "docs" / "flow.md").write_text("<!-- topics: x -->\nold\n<!-- /topics -->\n")
     (tmp_path / "SECURITY.md").write_text("")
-    (tmp_path / "docs" / "guarantees.md").write_text("Tested by: `pytest -k guarantee_1_`\n")
     assert main(tmp_path, check=True, say=len) == 1
     assert main(tmp_path, check=False, say=len) == 0
     assert main(tmp_path, check=True, say=len) == 0
-    assert "memory.facts" in (tmp_path / "README.md").read_text()
+    assert "memory.facts" in (tmp_path / "docs" / "flow.md").read_text()
 
 
 @pytest.mark.parametrize(
@@ -42,8 +42,12 @@ def test_links_lead_somewhere(page: Path) -> None:
         assert ((ROOT / page).parent / target).exists(), target
 
 
-def test_every_guarantee_of_this_version_is_tested() -> None:
-    """Guarantees 1 to 6 and 8 to 10 each have a test that carries their number."""
-    text = documents(ROOT)[ROOT / "docs" / "guarantees.md"]
-    for number in (1, 2, 3, 4, 5, 6, 8, 9, 10):
-        assert f"::test_guarantee_{number}_" in text, number
+def test_commands_that_pages_tell_to_type_are_commands() -> None:
+    """The command line takes them as they stand, in blocks of shell."""
+    text = "".join(page.read_text("utf-8") for page in [*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")])
+    blocks = "".join(re.findall(r"```sh\n(.*?)```", text, re.DOTALL)).replace("\\\n", " ")
+    typed = re.findall(r"^mnemolog ([^\n;|<>&]*)", blocks, re.MULTILINE)
+    assert typed
+    commands = parser()
+    for line in typed:
+        commands.parse_args(shlex.split(line, comments=True))

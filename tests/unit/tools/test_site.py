@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from mnemolog.cli.main import parser
 from mnemolog.domain.values.errors import MnemologError
 from tools.site import gather
 
@@ -44,22 +42,11 @@ def test_the_site_builds_strictly(pages: Path) -> None:
     )
     (pages / "orphan.md").unlink()
     assert refused.returncode == 1
-    built = (pages.parent / "site" / "guarantees.html").read_text("utf-8")
-    assert 'href="guarantee-tests.html#test_guarantee_' in built
-
-
-def test_every_test_of_a_guarantee_is_shown(pages: Path) -> None:
-    """The page of guarantees leads to each, and its source stands there."""
-    linked = re.findall(r"\(guarantee-tests\.md#(\w+)\)", (pages / "guarantees.md").read_text("utf-8"))
-    shown = (pages / "guarantee-tests.md").read_text("utf-8")
-    assert len(set(linked)) > 50
-    for name in linked:
-        assert f"def {name}(" in shown
 
 
 def test_what_only_code_knows_has_a_page(pages: Path) -> None:
     """Figures, routes and schemas are listed from the code."""
-    assert "| `mnemolog_commands_total` | counter | `kind`, `result` |" in (pages / "figures.md").read_text("utf-8")
+    assert "| `mnemolog_commands_total` | counter | `kind`, `result` |" in (pages / "metrics.md").read_text("utf-8")
     assert "| POST | `/v1/memories` |" in (pages / "routes.md").read_text("utf-8")
     assert "(schemas/facts/memory.memory-added.v1.json)" in (pages / "schemas.md").read_text("utf-8")
 
@@ -80,21 +67,6 @@ def test_a_link_that_leads_nowhere_is_refused(tmp_path: Path) -> None:
     (tmp_path / "README.md").write_text("[code](other.py)\n")
     with pytest.raises(MnemologError, match=r"README.md links to other.py"):
         gather(tmp_path, tmp_path / "out")
-
-
-@pytest.mark.parametrize("page", ["sdks.md", "operations.md"])
-def test_commands_that_pages_tell_to_type_are_commands(page: str) -> None:
-    """The command line takes them as they stand, in blocks of shell."""
-    text = (ROOT / "docs" / page).read_text("utf-8")
-    typed = [
-        line
-        for block in re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
-        for line in block.splitlines()
-        if line.startswith("mnemolog ")
-    ]
-    for line in typed:
-        parser().parse_args(shlex.split(line)[1:])
-    assert typed or page != "sdks.md"
 
 
 @pytest.mark.parametrize("page", ["sdks.md", "publishing.md"])
