@@ -1,10 +1,11 @@
 """Split texts of any script into terms for a search by words, as numbers, for many texts at once.
 
-1. Case, accents and the width of characters are ignored: `Müller` equals `MULLER`, full-width digits equal digits.
+1. Case, accents, optional marks (the vowels of Arabic and Hebrew) and invisible characters are ignored: `Müller` equals
+   `MULLER`. The digits of all scripts are equal.
 2. A word counts as a whole, and with every four consecutive characters, its ends included. So `Katze` finds `Katzen`,
-   and `Bahnhof` finds `Bahnhofswirt`. `INV-2024-0815` is three words.
+   and `Bahnhof` finds `Bahnhofswirt`. Words with symbols, such as `C++`, `3.11` or `INV-0815`, count with and without.
 3. Scripts without spaces between words, or with endings written onto them (such as Chinese, Japanese, Thai and Korean),
-   are split into pairs of characters.
+   are split into pairs of characters. An emoji or a currency sign is a term by itself.
 4. Only the first `LONGEST` characters of a text are used.
 """
 
@@ -24,7 +25,9 @@ Codes = NDArray[np.uint64]
 LONGEST = 100_000
 TEXT_BITS = np.uint64(24)
 """The lower bits of a number, which are the position of the text; the upper bits identify the term."""
-_NONE, _WORD, _UNSPACED = 0, 1, 2
+_WORD, _UNSPACED, _SYMBOL, _BEFORE, _BETWEEN, _AFTER = (1 << bit for bit in range(6))
+_ATTACHED = {_BEFORE: "+-.#@<>", _BETWEEN: "+-.,:/_@&=*^", _AFTER: "+-#%*"}
+"""The symbols that belong to a word if they stand right before it, between two words, or after it."""
 _UNSPACED_RANGES = (
     (0x0E00, 0x0EFF),  # Thai, Lao
     (0x1000, 0x109F),  # Burmese
@@ -36,7 +39,18 @@ _UNSPACED_RANGES = (
     (0xAC00, 0xD7AF),  # Korean
 )
 _PLANE = 1 << 16
-_ACCENTS = re.compile("[\u0300-\u036f]+")
+_OPTIONAL = re.compile(
+    "[\u0300-\u036f"  # accents
+    "\u0591-\u05bd\u05bf\u05c1\u05c2\u05c4\u05c5\u05c7"  # Hebrew vowels and cantillation
+    "\u0610-\u061a\u0640\u064b-\u065f\u0670\u06d6-\u06ed\u0730-\u074a"  # Arabic and Syriac vowels, tatweel
+    "\u093c"  # nukta
+    "\u00ad\u200c-\u200f\u202a-\u202e\u2060\u2066-\u2069\ufe00-\ufe0f\ufeff]+"  # invisible
+)
+_VARIANTS = str.maketrans(
+    {"ø": "o", "ł": "l", "đ": "d", "ħ": "h", "æ": "ae", "œ": "oe", "\u0131": "i", "\u2212": "-", "\u2010": "-"}
+    | {"\u0671": "\u0627", "\u06cc": "\u064a", "\u0649": "\u064a", "\u06a9": "\u0643"}  # forms of alef, yeh and kaf
+)
+_OTHER_DIGIT = re.compile(r"(?![0-9])\d")
 _ODD = np.uint64(0x9E3779B97F4A7C15)
 _POWERS = np.cumprod(np.full(64, _ODD, np.uint64))
 """Factors for the characters of a sequence by position, for its hash."""
@@ -53,7 +67,14 @@ def terms(texts: Sequence[str], *, asked: bool = False) -> Codes:
     places = np.repeat(np.arange(len(plains) + 1, dtype=np.uint64), [1, *(len(text) + 1 for text in plains)])
     kinds = _kinds()[np.minimum(characters, _PLANE)]
     many = characters.astype(np.uint64)
-    found = [_whole(many, kinds == _WORD), _fours(many, kinds == _WORD), *_pairs(many, kinds == _UNSPACED, asked=asked)]
+    words, symbols = kinds == _WORD, np.flatnonzero(kinds == _SYMBOL)
+    found = [
+        _whole(many, words),
+        _fours(many, words),
+        *_compounds(many, kinds),
+        *_pairs(many, kinds == _UNSPACED, asked=asked),
+        (many[symbols] * _POWERS[24], symbols),
+    ]
     codes = np.concatenate([code for code, _ in found])
     whose = np.concatenate([places[at] for _, at in found]) - np.uint64(1)
     mixed: Codes = ((codes * _ODD) >> TEXT_BITS << TEXT_BITS) | whose
@@ -64,21 +85,26 @@ def plain(text: str) -> str:
     """Return a text without differences that are ignored in comparisons."""
     if not text.isascii():
         apart = unicodedata.normalize("NFKD", text).casefold()
-        text = unicodedata.normalize("NFKC", _ACCENTS.sub("", apart))
+        text = unicodedata.normalize("NFKC", _OPTIONAL.sub("", apart)).translate(_VARIANTS)
+        text = _OTHER_DIGIT.sub(lambda digit: str(int(digit[0])), text)
     return text.lower().replace("\0", " ")
 
 
 @cache
 def _kinds() -> NDArray[np.uint8]:
-    """Return the kind of each character. Those beyond the first plane (rare Chinese, emoji) count as unspaced."""
+    """Return the kind of each character. Those beyond the first plane (rare Chinese, emoji) count as symbols."""
     kinds = np.zeros(_PLANE + 1, np.uint8)
     for code in range(_PLANE):
         character = chr(code)
         if character.isalnum() or unicodedata.category(character)[0] == "M":
             kinds[code] = _WORD
+        elif unicodedata.category(character) in ({"Sc"} if character.isascii() else {"Sc", "Sm", "So"}):
+            kinds[code] = _SYMBOL
+    for kind, symbols in _ATTACHED.items():
+        kinds[list(symbols.encode())] |= kind
     for first, last in _UNSPACED_RANGES:
         kinds[first : last + 1] = _UNSPACED
-    kinds[_PLANE] = _UNSPACED
+    kinds[_PLANE] = _SYMBOL
     return kinds
 
 
@@ -98,6 +124,26 @@ def _fours(characters: Codes, within: NDArray[np.bool_]) -> tuple[Codes, NDArray
     at = np.flatnonzero(within[1:-2] & within[2:-1])
     inside = np.where(within, characters, 0)
     return sum((inside[at + n] * _POWERS[n + 8] for n in range(4)), np.zeros(len(at), np.uint64)), at + 1
+
+
+def _compounds(characters: Codes, kinds: NDArray[np.uint8]) -> list[tuple[Codes, NDArray[Any]]]:
+    """Return the words that have symbols attached: each as a whole, and every four characters that include a symbol."""
+    at = np.flatnonzero(kinds >= _BEFORE)
+    if not len(at):
+        return []
+    words = kinds == _WORD
+    follows = words[at - 1] | ((characters[at - 1] == ord("+")) & words[at - 2])
+    position = np.where(words[at + 1], np.where(follows, _BETWEEN, _BEFORE), follows * _AFTER)
+    at = at[kinds[at] & position > 0]
+    if not len(at):
+        return []
+    within = words.copy()
+    within[at] = True
+    wholes, begins = _whole(characters, within)
+    compound = np.unique(np.searchsorted(begins, at, "right") - 1)
+    fours, seconds = _fours(characters, within)
+    mixed = ~(words[seconds] & words[seconds + 1])
+    return [(wholes[compound], begins[compound]), (fours[mixed], seconds[mixed])]
 
 
 def _pairs(
