@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import secrets
 import shutil
 from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, folder_of, revision_of
-from mnemolog.projections.embedding.onnx_model import GRAPH, MANIFEST, TOKENIZER, ModelExport
+from mnemolog.projections.embedding.onnx_model import GRAPH, MANIFEST, TOKEN_GRAPH, TOKENIZER, ModelExport
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -52,3 +53,17 @@ def write(folder: Path) -> None:
         made_with={library: metadata.version(library) for library in _LIBRARIES},
     )
     (folder / MANIFEST).write_text(said.text(), "utf-8")
+    write_token_graph(folder)
+
+
+def write_token_graph(folder: Path) -> None:
+    """Add the graph that also returns token vectors. Earlier versions share the folder, and expect one output."""
+    import onnx
+
+    model = onnx.load(folder / GRAPH, load_external_data=False)
+    *_, last_layer = (node.output[0] for node in model.graph.node if node.op_type == "LayerNormalization")
+    shape: list[str | int] = ["texts", "tokens", _DIMENSION]
+    model.graph.output.append(onnx.helper.make_tensor_value_info(last_layer, onnx.TensorProto.FLOAT, shape))
+    draft = folder / f".{secrets.token_hex(4)}"
+    draft.write_bytes(model.SerializeToString())
+    draft.replace(folder / TOKEN_GRAPH)

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any, Self, cast
 import numpy as np
 
 from mnemolog.projections.embedding.batching import LONGEST_WINDOW, LOT, cores, normalised, packed
+from mnemolog.projections.embedding.encoding import Encoding, Steps, Tokens, run_steps
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence
@@ -36,6 +37,8 @@ if TYPE_CHECKING:
     Matrix = NDArray[np.float32]
 
 GRAPH, TOKENIZER, MANIFEST = "model.onnx", "tokenizer.json", "export.json"
+TOKEN_GRAPH = "tokens.onnx"  # noqa: S105 -- no secret
+"""The same graph with the vectors of the tokens as a second output. It is used instead, if it exists."""
 FORMAT = 1
 CLOSE = 1e-5
 """Vectors of length 1 that are nearer than this count as equal: sums in another order are rounded differently."""
@@ -99,6 +102,7 @@ class OnnxEmbedder:
         except Exception as error:
             message = f"the export in {folder} cannot be loaded: {error}"
             raise Unusable(message) from error
+        self._has_tokens = len(self._by_one.get_outputs()) > 1
         self._pool = ThreadPoolExecutor(self._threads, thread_name_prefix="mnemolog-embedding")
         self._tokenizer.no_padding()
         self._tokenizer.no_truncation()
@@ -132,18 +136,13 @@ class OnnxEmbedder:
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
         """Return a normalised float32 vector (a numpy row) for each text, in order."""
-        steps = self._steps(texts, _LOT_TOKENS)
-        while True:
-            try:
-                next(steps)
-            except StopIteration as ended:
-                return cast("Sequence[Sequence[float]]", ended.value)
+        return [encoding.vector for encoding in run_steps(self._steps(texts, _LOT_TOKENS, with_tokens=False))]
 
-    def gradually(self, texts: Sequence[str]) -> Generator[None, None, Sequence[Sequence[float]]]:
-        """Do the same, with a pause after each lot of this thread. Meanwhile, the others work on."""
-        return self._steps(texts, _LOT_TOKENS // 2)
+    def encode_in_steps(self, texts: Sequence[str]) -> Steps:
+        """Encode texts, with a pause after each lot of this thread. Meanwhile, the others work on."""
+        return self._steps(texts, _LOT_TOKENS // 2, with_tokens=self._has_tokens)
 
-    def _steps(self, texts: Sequence[str], lot: int) -> Generator[None, None, Sequence[Sequence[float]]]:
+    def _steps(self, texts: Sequence[str], lot: int, *, with_tokens: bool) -> Steps:
         """Embed in lots of about `lot` tokens.
 
         1. Split each distinct text into the model's windows, usually one.
@@ -155,15 +154,36 @@ class OnnxEmbedder:
             return []
         tokens = self._tokenizer.encode_batch([self._export.prompt + text for text in distinct])
         windows = [window for encoding in tokens for window in (encoding, *encoding.overflowing)]
-        rows = iter((yield from self._forward(windows, lot)))
-        vectors: dict[str, Matrix] = {}
+        rows, states = yield from self._forward(windows, lot, with_tokens=with_tokens)
+        encodings: dict[str, Encoding] = {}
+        end = 0
         for text, encoding in zip(distinct, tokens, strict=True):
-            first, others = next(rows), [next(rows) for _ in encoding.overflowing]
-            vectors[text] = normalised(np.mean([first, *others], axis=0)) if others else first
-        return cast("Sequence[Sequence[float]]", [vectors[text] for text in texts])
+            start, end = end, end + 1 + len(encoding.overflowing)
+            vector = rows[start] if end == start + 1 else normalised(rows[start:end].mean(axis=0))
+            own = self._collect_tokens(text, windows[start:end], states[start:end]) if with_tokens else None
+            encodings[text] = Encoding(cast("Sequence[float]", vector), own)
+        return [encodings[text] for text in texts]
 
-    def _forward(self, windows: Sequence[Any], lot: int) -> Generator[None, None, Matrix]:
-        """Return the normalised vector of each window, in order, with a pause after each lot of this thread.
+    def _collect_tokens(self, text: str, windows: Sequence[Any], states: Sequence[Matrix]) -> Tokens:
+        """Return the tokens of a text's windows, without those of the prompt and the model's own."""
+        prompt, whole = len(self._export.prompt), self._export.prompt + text
+        ids: list[int] = []
+        words: list[str] = []
+        vectors = []
+        for window, state in zip(windows, states, strict=True):
+            numbers, offsets, vocabulary = window.word_ids, window.offsets, window.ids
+            own = [at for at, number in enumerate(numbers) if number is not None and offsets[at][1] > prompt]
+            starts = {numbers[at]: offsets[at][0] for at in reversed(own)}
+            ends = {numbers[at]: offsets[at][1] for at in own}
+            ids += [vocabulary[at] for at in own]
+            words += [whole[starts[numbers[at]] : ends[numbers[at]]] for at in own]
+            vectors.append((state[-len(window) :] if self._export.left else state)[own])
+        return Tokens(ids, words, np.concatenate(vectors))
+
+    def _forward(
+        self, windows: Sequence[Any], lot: int, *, with_tokens: bool
+    ) -> Generator[None, None, tuple[Matrix, list[Matrix]]]:
+        """Return the normalised vector of each window, and those of its tokens; pause after each lot of this thread.
 
         1. Pack windows of similar length into lots, as large as each other, so that no thread waits for another.
         2. Process them one after the other, with the help of other threads if there are several.
@@ -172,6 +192,7 @@ class OnnxEmbedder:
         lengths = [len(window) for window in windows]
         order = sorted(range(len(windows)), key=lengths.__getitem__)
         rows = np.empty((len(windows), self._export.dimension), dtype=np.float32)
+        states: dict[int, Matrix] = {}
         most, most_tokens = self._even(len(windows), sum(lengths), lot)
         lots = deque(packed(order, [lengths[index] for index in order], most, most_tokens))
         session = self._by_all if len(windows) == 1 else self._by_one
@@ -182,7 +203,9 @@ class OnnxEmbedder:
                 picked = lots.pop()
             except IndexError:
                 return False
-            (rows[picked],) = session.run(None, self._padded([windows[index] for index in picked]))
+            rows[picked], *others = session.run(None, self._padded([windows[index] for index in picked]))
+            if with_tokens:
+                states.update(zip(picked, others[0], strict=True))
             return True
 
         def help_out() -> None:
@@ -200,7 +223,7 @@ class OnnxEmbedder:
         for helper in helpers:
             if not helper.cancelled():
                 helper.result()
-        return rows
+        return rows, [states[index] for index in sorted(states)]
 
     def _even(self, windows: int, tokens: int, lot: int) -> tuple[int, int]:
         """Return the most windows and tokens of a lot, so that all threads get the same number of lots of one size."""
@@ -233,4 +256,5 @@ def _session(folder: Path, threads: int) -> Any:
     # Spinning threads would take cores from other work.
     options.add_session_config_entry("session.intra_op.allow_spinning", "0")
     options.log_severity_level = 3
-    return runtime.InferenceSession(str(folder / GRAPH), options, providers=["CPUExecutionProvider"])
+    graph = TOKEN_GRAPH if (folder / TOKEN_GRAPH).exists() else GRAPH
+    return runtime.InferenceSession(str(folder / graph), options, providers=["CPUExecutionProvider"])

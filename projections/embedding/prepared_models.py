@@ -15,13 +15,13 @@ import os
 import re
 import secrets
 import shutil
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from importlib import metadata
 from typing import TYPE_CHECKING
 
 from mnemolog.projections.embedding import minilm, torch_export
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, revision_of, split
-from mnemolog.projections.embedding.onnx_model import ModelExport, OnnxEmbedder, Unusable
+from mnemolog.projections.embedding.onnx_model import TOKEN_GRAPH, ModelExport, OnnxEmbedder, Unusable
 from mnemolog.projections.embedding.torch_export import UnexportableError
 
 if TYPE_CHECKING:
@@ -46,8 +46,12 @@ def load(model: str, models: Path) -> OnnxEmbedder:
 
     A commit of a model on the hub may also have been prepared under its name alone.
     """
+    folder = folder_for(model, models)
+    if split(model)[0] == DEFAULT_MODEL and not (folder / TOKEN_GRAPH).exists():
+        with suppress(Exception):  # a read-only folder works without it, and loading reports a damaged one
+            minilm.write_token_graph(folder)
     try:
-        return OnnxEmbedder(folder_for(model, models))
+        return OnnxEmbedder(folder)
     except Unusable:
         folder = folder_for(split(model)[0], models)
         if ModelExport.read(folder).model != model:

@@ -19,7 +19,7 @@ import asyncio
 import logging
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Generator, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Executor
 from typing import NamedTuple, TypeVar, cast
 
@@ -34,11 +34,11 @@ from mnemolog.domain.ports.storage import (
     Store,
     Vectors,
     embedded_part,
-    gradually,
 )
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import own_id
+from mnemolog.projections.embedding.encoding import Encoding, Steps, encode_in_steps
 from mnemolog.projections.views import keys as names
 
 _log = logging.getLogger(__name__)
@@ -63,8 +63,6 @@ _BETWEEN = 0.2
 """Seconds between looks ahead while a batch is being embedded."""
 
 _Sized = TypeVar("_Sized")
-_Vectors = Sequence[Sequence[float]]
-Steps = Generator[None, None, _Vectors]
 Between = Callable[[], Awaitable[None]]
 OnIndexed = Callable[[Sequence[FactRecord], float], None]
 """Called with the records of a batch and the seconds that it took, for metrics."""
@@ -256,21 +254,21 @@ class Indexer:
 
     async def _lot(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
         """Embed texts together; if that fails, one by one. Stop if all their memories are removed meanwhile."""
-        steps = gradually(self._embedder, [one.text for one in lot])
-        while (vectors := await self._worked(steps)) is None:
+        steps = encode_in_steps(self._embedder, [one.text for one in lot])
+        while (encodings := await self._worked(steps)) is None:
             if self._room.texts() < 1:
                 return None
             if between is not None:
                 await between()
             if self._gone.issuperset(one.id for one in lot):
                 return []
-        if isinstance(vectors, Exception):
+        if isinstance(encodings, Exception):
             if len(lot) > 1:
                 return await self._embedded_alone(lot, between)
             self.failed += 1
-            _log.error("memory %s cannot be embedded and will not be found by search", lot[0].id, exc_info=vectors)
+            _log.error("memory %s cannot be embedded and will not be found by search", lot[0].id, exc_info=encodings)
             return []
-        return [Point(one.id, one.version, one.scope, vector) for one, vector in zip(lot, vectors, strict=True)]
+        return [Point(one.id, one.version, one.scope, vector) for one, (vector, _) in zip(lot, encodings, strict=True)]
 
     async def _embedded_alone(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
         points: list[Point] = []
@@ -281,19 +279,19 @@ class Indexer:
             points += found
         return points
 
-    async def _worked(self, steps: Steps) -> _Vectors | Exception | None:
+    async def _worked(self, steps: Steps) -> Sequence[Encoding] | Exception | None:
         """Embed until the next pause, in a worker thread if there is one."""
         if self._room.threads is None:
             return _next(steps)
         return await asyncio.get_running_loop().run_in_executor(self._room.threads, _next, steps)
 
 
-def _next(steps: Steps) -> _Vectors | Exception | None:
+def _next(steps: Steps) -> Sequence[Encoding] | Exception | None:
     """Return the vectors, the model's error, or None at a pause."""
     try:
         return next(steps)
     except StopIteration as ended:
-        return cast("_Vectors", ended.value)
+        return cast("Sequence[Encoding]", ended.value)
     except Exception as error:  # noqa: BLE001 -- no error of a model may stop the partition
         return error
 

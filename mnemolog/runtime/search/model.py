@@ -8,15 +8,16 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Generator, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
-from mnemolog.domain.ports.storage import NOT_LOADED, Embedder, Point, Scope, VectorHit, Vectors, gradually
+from mnemolog.domain.ports.storage import NOT_LOADED, Embedder, Point, Scope, VectorHit, Vectors
 from mnemolog.domain.values.errors import MnemologError, Unavailable, Unready
+from mnemolog.projections.embedding.encoding import Steps, encode_in_steps
 from mnemolog.runtime.process.extras import remedy
 from mnemolog.runtime.process.setup import silence
 from mnemolog.runtime.settings.settings import Settings
@@ -196,9 +197,9 @@ class Loading:
         """Return the vectors of texts. Raises Unready while the model is being loaded."""
         return self._model().embed(texts)
 
-    def gradually(self, texts: Sequence[str]) -> Generator[None, None, Sequence[Sequence[float]]]:
-        """Embed texts with pauses, if the model supports that. Raises Unready while it is being loaded."""
-        return (yield from gradually(self._model(), texts))
+    def encode_in_steps(self, texts: Sequence[str]) -> Steps:
+        """Encode texts, with pauses if the model supports them. Raises Unready while it is being loaded."""
+        return (yield from encode_in_steps(self._model(), texts))
 
     @property
     def model(self) -> str:
@@ -286,11 +287,19 @@ class WaitingEmbedder:
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
         """Return the vectors of texts. Raises Unready if the model takes too long."""
+        self._wait()
+        return self._loading.embed(texts)
+
+    def encode_in_steps(self, texts: Sequence[str]) -> Steps:
+        """Encode texts. Raises Unready if the model takes too long."""
+        self._wait()
+        return (yield from self._loading.encode_in_steps(texts))
+
+    def _wait(self) -> None:
         deadline = time.monotonic() + self._seconds
         while not self._loading.ready and not self._loading.failed and time.monotonic() < deadline:
             if self._ending.wait(_LOOK):
                 break
-        return self._loading.embed(texts)
 
     @property
     def model(self) -> str:

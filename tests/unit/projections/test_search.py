@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -17,6 +17,7 @@ from mnemolog.domain.ports.storage import Checkpoint, Point, Scope, VectorHit
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START, FactRecord
 from mnemolog.domain.values.view_ops import Put
+from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors import indexer
 from mnemolog.projections.vectors.freshness import Freshness
@@ -446,13 +447,13 @@ class Gradual(Directions):
         self.between: Callable[[int], None] = lambda _: None
         self.parts = 0
 
-    def gradually(self, texts: Sequence[str]) -> Generator[None, None, Sequence[Sequence[float]]]:
+    def encode_in_steps(self, texts):
         """Return unit vectors."""
         for part in range(10 if max(map(len, texts)) > 1_000 else 0):
             self.parts += 1
             self.between(part)
             yield
-        return self.embed(texts)
+        return [Encoding(vector) for vector in self.embed(texts)]
 
 
 @told

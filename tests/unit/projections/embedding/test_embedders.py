@@ -341,7 +341,9 @@ def test_no_core_waits_while_texts_are_embedded_gradually(
             return found
 
     monkeypatch.setattr(onnx, "_by_one", Counting())
-    steps = onnx.gradually([f"text {n + 100} about tea, a garden and the late train to Porto" for n in range(count)])
+    steps = onnx.encode_in_steps(
+        [f"text {n + 100} about tea, a garden and the late train to Porto" for n in range(count)]
+    )
     if next(steps, "ended") != "ended":
         until(lambda: sum(sizes) == count)
         assert list(steps) == []
@@ -361,7 +363,7 @@ def test_texts_that_nobody_waits_for_are_not_embedded(onnx: OnnxEmbedder, monkey
             return session.run(names, inputs)
 
     monkeypatch.setattr(onnx, "_by_one", Counting())
-    steps = onnx.gradually([f"text {n} about tea" for n in range(2_000)])
+    steps = onnx.encode_in_steps([f"text {n} about tea" for n in range(2_000)])
     next(steps)
     steps.close()
     assert sum(ran) < 1_000

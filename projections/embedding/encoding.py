@@ -1,0 +1,61 @@
+"""All that one run of a model says about a text: its vector and, with some models, a vector for each token."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Sequence
+from typing import NamedTuple, Protocol, TypeVar, cast, runtime_checkable
+
+import numpy as np
+from numpy.typing import NDArray
+
+from mnemolog.domain.ports.storage import Embedder
+
+_T = TypeVar("_T")
+
+
+class Tokens(NamedTuple):
+    """The tokens of a text: their ids in the vocabulary, the word that each is part of, and their vectors."""
+
+    ids: Sequence[int]
+    words: Sequence[str]
+    vectors: NDArray[np.float32]
+
+
+class Encoding(NamedTuple):
+    """A text's vector, as `Embedder.embed` returns it, and its tokens if the model has vectors for them."""
+
+    vector: Sequence[float]
+    tokens: Tokens | None = None
+
+
+Steps = Generator[None, None, Sequence[Encoding]]
+
+
+@runtime_checkable
+class Encoder(Protocol):
+    """An embedder that can also return token vectors, and pause so that other texts can be embedded."""
+
+    def encode_in_steps(self, texts: Sequence[str]) -> Steps:
+        """Encode texts, with a pause after each fraction of a second. The caller may stop at a pause."""
+        ...
+
+
+def encode_in_steps(embedder: Embedder, texts: Sequence[str]) -> Steps:
+    """Encode texts with any embedder, with pauses and token vectors if it has them."""
+    if isinstance(embedder, Encoder):
+        return (yield from embedder.encode_in_steps(texts))
+    return [Encoding(vector) for vector in embedder.embed(texts)]
+
+
+def encode(embedder: Embedder, texts: Sequence[str]) -> Sequence[Encoding]:
+    """Encode texts without pauses."""
+    return run_steps(encode_in_steps(embedder, texts))
+
+
+def run_steps(steps: Generator[None, None, _T]) -> _T:
+    """Run a generator to its end, and return its result."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as ended:
+            return cast("_T", ended.value)
