@@ -18,6 +18,7 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
+from urllib.parse import parse_qsl
 
 import jwt
 
@@ -123,7 +124,14 @@ def issuer(settings: Settings) -> Issuer | None:
         tenant=settings.oidc_tenant_claim,
         user=settings.oidc_user_claim,
         roles=settings.oidc_roles_claim,
-        tenants=frozenset(name.strip() for name in settings.oidc_tenants.split(",") if name.strip()),
+        tenants=_split_names(settings.oidc_tenants),
+        default_tenant=settings.oidc_default_tenant,
+        client_ids=_split_names(settings.oidc_client_ids),
+        login_parameters=tuple(parse_qsl(settings.oidc_login_parameters)),
         scope=settings.oidc_scope,
         provider=IssuerProvider(settings, context) if settings.oidc_client else None,
     )
+
+
+def _split_names(names: str) -> frozenset[str]:
+    return frozenset(name.strip() for name in names.split(",") if name.strip())

@@ -31,7 +31,7 @@ ROLES: Mapping[str, Right] = {f"mnemolog.{right}": right for right in sorted(RIG
 """The issuer's roles that give rights here. A user without any of them is a person, with memories of their own."""
 _LEEWAY = 30
 """Seconds that the issuer's clock may be ahead of ours."""
-_REQUIRED = ["iss", "aud", "exp", "sub"]
+_REQUIRED = ["iss", "exp", "sub"]
 _TOLD = 200
 """Characters of a token's content in a reason."""
 
@@ -82,6 +82,11 @@ class Issuer:
     tenants: frozenset[str] = frozenset()
     scope: str = "openid"
     provider: Provider | None = None
+    default_tenant: str = ""
+    """The tenant of tokens that name none."""
+    client_ids: frozenset[str] = frozenset()
+    """The clients whose access tokens need no audience."""
+    login_parameters: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,12 +98,17 @@ class Invalid:
 
 async def principal(issuer: Issuer, credential: str, now: int) -> Principal | Invalid:
     """Return the principal of a token at a time (µs), or why the token is invalid. Raises Unavailable."""
-    claims = await verified(issuer, credential, now, issuer.audience)
-    return claims if isinstance(claims, Invalid) else speaking(issuer, claims)
+    claims = await verify_token(issuer, credential, now, issuer.audience, issuer.client_ids)
+    return claims if isinstance(claims, Invalid) else read_principal(issuer, claims)
 
 
-async def verified(issuer: Issuer, credential: str, now: int, audience: str) -> dict[str, Any] | Invalid:
-    """Return the claims of a token for an audience, or why the token is invalid. Raises Unavailable."""
+async def verify_token(
+    issuer: Issuer, credential: str, now: int, audience: str, client_ids: frozenset[str] = frozenset()
+) -> dict[str, Any] | Invalid:
+    """Return the claims of a token for an audience, or why the token is invalid. Raises Unavailable.
+
+    A token without any audience is valid if it was issued to one of `client_ids`.
+    """
     try:
         header = jwt.get_unverified_header(credential)
         claimed = jwt.decode(credential, options={"verify_signature": False})
@@ -118,12 +128,15 @@ async def verified(issuer: Issuer, credential: str, now: int, audience: str) -> 
             f"it is signed with {_short(header.get('alg'))}, and its key is for {', '.join(sorted(allowed))}"
         )
     options: Any = {"require": _REQUIRED, "verify_exp": False, "verify_iat": False, "verify_nbf": False}
+    client = claimed.get("client_id")
+    options["verify_aud"] = "aud" in claimed or not (isinstance(client, str) and client in client_ids)
     try:
         claims: dict[str, Any] = jwt.decode(
             credential, key.key, sorted(allowed), options, audience=audience, issuer=issuer.url
         )
     except jwt.MissingRequiredClaimError as error:
-        return Invalid(f"it has no claim {error.claim}")
+        hint = f", and MNEMOLOG_OIDC_CLIENT_IDS lacks {_short(client)}" if error.claim == "aud" and client else ""
+        return Invalid(f"it has no claim {error.claim}{hint}")
     except jwt.InvalidAudienceError:
         return Invalid(f"it is for the audience {_short(claimed.get('aud'))}, not for {audience!r}")
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError) as error:
@@ -151,9 +164,11 @@ def _untimely(claims: Mapping[str, Any], now: int) -> str:
     return f"it is valid only in {since - now:.0f} s; compare the clocks" if since > now + _LEEWAY else ""
 
 
-def speaking(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Invalid:
+def read_principal(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Invalid:
     """Return the principal that verified claims describe, or what is wrong with tenant, user or subject."""
     tenant, user, subject = claim(claims, issuer.tenant), claim(claims, issuer.user), claims["sub"]
+    if tenant is None:
+        tenant = issuer.default_tenant
     named = {
         f"{issuer.tenant} (MNEMOLOG_OIDC_TENANT_CLAIM)": _name(tenant, TENANT_LIMIT),
         f"{issuer.user} (MNEMOLOG_OIDC_USER_CLAIM)": _name(user, NAME_LIMIT),
@@ -164,7 +179,7 @@ def speaking(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Invalid:
     if issuer.tenants and tenant not in issuer.tenants:
         return Invalid(f"MNEMOLOG_OIDC_TENANTS does not have its tenant {_short(tenant)}")
     held = claim(claims, issuer.roles)
-    given = set(held.split()) if isinstance(held, str) else {r for r in held or [] if isinstance(r, str)}
+    given = held.split() if isinstance(held, str) else held if isinstance(held, list | dict) else []
     rights = {ours for theirs, ours in ROLES.items() if theirs in given}
     who = str(tenant), actor(issuer.url, str(subject))
     if "program" in rights:

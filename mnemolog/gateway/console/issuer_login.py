@@ -102,6 +102,7 @@ class IssuerLogin:
             raise Problem(Failure.AWAY, _AWAY) from None
         challenge = _text(hashlib.sha256(self._secret("verifier", state).encode()).digest())
         asked = {
+            **dict(issuer.login_parameters),
             "response_type": "code",
             "client_id": provider.client,
             "redirect_uri": page,
@@ -154,21 +155,23 @@ class IssuerLogin:
     ) -> Principal:
         """Verify the ID token, which proves who signed in here, and return what the person may do."""
         now = self._gateway.ports.clock()
-        proof = await oidc.verified(issuer, str(tokens.get("id_token")), now, provider.client)
+        proof = await oidc.verify_token(issuer, str(tokens.get("id_token")), now, provider.client)
         if isinstance(proof, oidc.Invalid):
             why = f"the ID token is not valid: {proof.why or 'it cannot be read'}"
             raise _wrong(why)
         if proof.get("nonce") != nonce or proof.get("azp", provider.client) != provider.client:
             why = "the ID token was made for another sign-in or client"
             raise _wrong(why)
-        granted = await oidc.verified(issuer, str(tokens.get("access_token")), now, issuer.audience)
+        granted = await oidc.verify_token(
+            issuer, str(tokens.get("access_token")), now, issuer.audience, issuer.client_ids
+        )
         if isinstance(granted, oidc.Invalid):
             kind, claims = f"ID token (not the access token: {granted.why or 'it is not for others to read'})", proof
-        elif granted["sub"] != proof["sub"]:
+        elif not _is_same_person(granted, proof):
             kind, claims = "ID token (the access token is somebody else's)", proof
         else:
             kind, claims = "access token", granted
-        found = oidc.speaking(issuer, claims)
+        found = oidc.read_principal(issuer, claims)
         if isinstance(found, oidc.Invalid):
             _log.warning("somebody signed in at the issuer, but cannot be let in by the %s: %s", kind, found.why)
             raise Problem(Failure.UNAUTHENTICATED, _UNKNOWN)
@@ -185,6 +188,13 @@ class IssuerLogin:
 
     def _secret(self, purpose: str, state: str) -> str:
         return _text(hmac.digest(self._key, f"{purpose} {state}".encode(errors="replace"), "sha256"))
+
+
+def _is_same_person(access: Mapping[str, Any], identity: Mapping[str, Any]) -> bool:
+    """Okta's access token has the ID token's subject as `uid`. Entra ID has a subject for each app, but one `oid`."""
+    if identity["sub"] in (access["sub"], access.get("uid")):
+        return True
+    return bool(identity.get("oid")) and all(access.get(name) == identity.get(name) for name in ("oid", "tid"))
 
 
 def _text(raw: bytes) -> str:

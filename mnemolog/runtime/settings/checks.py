@@ -153,12 +153,25 @@ def _issuer(settings: Settings) -> Iterator[str]:
     """Check the settings about the OIDC issuer."""
     if settings.oidc_issuer and not settings.oidc_audience:
         yield "MNEMOLOG_OIDC_ISSUER needs MNEMOLOG_OIDC_AUDIENCE, or a token for any other service would open this one"
-    for name in ("oidc_audience", "oidc_keys", "oidc_ca", "oidc_tenants", "oidc_client"):
+    for name in (
+        "oidc_audience",
+        "oidc_keys",
+        "oidc_ca",
+        "oidc_tenants",
+        "oidc_client",
+        "oidc_default_tenant",
+        "oidc_client_ids",
+    ):
         if getattr(settings, name) and not settings.oidc_issuer:
             yield f"{variable(name)} is set, but MNEMOLOG_OIDC_ISSUER names no issuer"
     for name in ("oidc_issuer", "oidc_keys"):
         if (url := getattr(settings, name)) and not private(url):
             yield f"{variable(name)} must be an https:// address, or http:// on this machine, not {url!r}"
+    allowed = [name.strip() for name in settings.oidc_tenants.split(",")]
+    if settings.oidc_default_tenant and any(allowed) and settings.oidc_default_tenant not in allowed:
+        yield "MNEMOLOG_OIDC_DEFAULT_TENANT must be one of MNEMOLOG_OIDC_TENANTS"
+    if not all("=" in pair for pair in settings.oidc_login_parameters.split("&") if pair):
+        yield "MNEMOLOG_OIDC_LOGIN_PARAMETERS must be a query, such as audience=mnemolog&prompt=login"
     if settings.oidc_client_secret and not settings.oidc_client:
         yield "MNEMOLOG_OIDC_CLIENT_SECRET is set, but MNEMOLOG_OIDC_CLIENT names no client that it is for"
     if "openid" not in settings.oidc_scope.split():

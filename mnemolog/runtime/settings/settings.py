@@ -109,6 +109,13 @@ class Settings:
     oidc_tenants: Annotated[
         str, "the only tenants that the issuer's tokens may name, separated by commas; without any, all"
     ] = ""
+    oidc_default_tenant: Annotated[str, "the tenant of tokens that name none; without one, they are refused"] = ""
+    oidc_client_ids: Annotated[
+        str, "clients whose access tokens need no audience, as at Cognito, separated by commas"
+    ] = ""
+    oidc_login_parameters: Annotated[
+        str, "more parameters for the console's sign-in, as a query; Auth0 needs audience=…"
+    ] = ""
     oidc_pause: Annotated[
         float, "the least seconds between two fetches of the issuer's keys because of an unknown key"
     ] = 10.0

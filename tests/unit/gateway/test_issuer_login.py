@@ -230,3 +230,22 @@ def test_who_signs_out_learns_where_to_sign_out_at_the_issuer(oidc: Issuer) -> N
     assert face.send("GET", SESSION, headers=headers).status_code == 401
     oidc.missing = True
     assert away.send("DELETE", SESSION, headers=headers).status_code == 204
+
+
+def test_the_access_token_counts_as_providers_make_it(oidc):
+    face = server(oidc, oidc_client_ids=CLIENT, oidc_default_tenant="acme")
+    for granted, proven, user in [
+        ({"sub": "ann@example.org", "uid": "00u1"}, {"sub": "00u1"}, "ann@example.org"),  # Okta
+        ({"sub": "api", "oid": "o", "tid": "t"}, {"sub": "page", "oid": "o", "tid": "t"}, "api"),  # Entra ID
+        ({"sub": "api", "oid": "o", "tid": "other"}, {"sub": "page", "oid": "o", "tid": "t"}, "page"),
+        ({"sub": "1", "aud": None, "client_id": CLIENT}, {"sub": "1"}, "1"),  # Cognito
+    ]:
+        oidc.granted, oidc.proven = {**granted, "roles": ["mnemolog.auditor"]}, proven
+        session = face.send("GET", SESSION, headers=inside(entered(face, oidc))).json()
+        assert (session["user"], "auditor" in session["rights"]) == (user, user != "page")
+
+
+def test_login_parameters_are_added_and_replace_none(oidc):
+    url, _ = begun(server(oidc, oidc_login_parameters="audience=https://memory.example.org&response_type=token"))
+    query = parse_qs(urlsplit(url).query)
+    assert (query["audience"], query["response_type"]) == (["https://memory.example.org"], ["code"])

@@ -318,3 +318,19 @@ def test_without_a_key_nobody_can_be_told() -> None:
 
     with pytest.raises(Unavailable):
         asyncio.run(IssuerKeys(fetch, pause=60.0).key("first"))
+
+
+def test_tokens_without_tenant_or_audience_need_a_setting(oidc):
+    auth0, cognito = oidc.token(tenant=None, roles=5), oidc.token(aud=None, client_id=AUDIENCE, token_use="access")
+    strict = server(oidc, oidc_tenants="acme")
+    told = server(oidc, oidc_tenants="acme", oidc_default_tenant="acme", oidc_client_ids=f"console, {AUDIENCE}")
+    assert [status(face, token) for face in (strict, told) for token in (auth0, cognito)] == [401, 401, 200, 200]
+    for claims in (
+        {"tenant": "globex"},
+        {"tenant": ""},
+        {"aud": None},
+        {"aud": None, "client_id": "another"},
+        {"aud": None, "client_id": ["console"]},
+        {"aud": "another", "client_id": "console"},
+    ):
+        assert status(told, oidc.token(**claims)) == 401, claims
