@@ -6,7 +6,7 @@ import math
 import os
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Self
@@ -103,7 +103,7 @@ def identify_file(path: Path) -> tuple[int, int] | None:
     """Return what tells an open file from a later one at its path; None if the path leads nowhere."""
     try:
         status = path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except OSError:
         return None
     return status.st_dev, status.st_ino
 
@@ -112,6 +112,17 @@ def call_after_fork(reset: Callable[[], None]) -> None:
     """Have a function called in each forked process, on systems that can fork."""
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=reset)
+
+
+def detach_descriptors(paths: Iterable[Path]) -> None:
+    """Let go of files that a library has open, after a fork. Their descriptors stay valid, and lead nowhere."""
+    files = set(map(identify_file, paths))
+    with suppress(OSError), Path(os.devnull).open("rb") as nothing:
+        for descriptor in [int(entry.name) for entry in Path("/dev/fd").iterdir()]:
+            with suppress(OSError):
+                status = os.fstat(descriptor)
+                if (status.st_dev, status.st_ino) in files:
+                    os.dup2(nothing.fileno(), descriptor, inheritable=False)
 
 
 def _close_inherited_locks() -> None:

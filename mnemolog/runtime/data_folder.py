@@ -19,9 +19,9 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from mnemolog.domain.values.errors import FolderInUse, Unavailable
+from mnemolog.domain.values.errors import Fenced, FolderInUse, Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.files import FileLock
+from mnemolog.files import FileLock, identify_file
 from mnemolog.runtime.process.clock import EARLIEST, compared, now
 from mnemolog.runtime.process.file_system import networked
 from mnemolog.runtime.settings.settings import Settings
@@ -43,6 +43,7 @@ class Folder:
     def __init__(self, path: Path) -> None:
         """Create the folder if necessary. Raises Unavailable if that fails."""
         self.path = path
+        self._pinned: dict[Path, tuple[int, int]] = {}
         try:
             path.mkdir(parents=True, exist_ok=True)
         except OSError as error:
@@ -69,8 +70,23 @@ class Folder:
         """The file that records how far the usage log has followed erasures."""
         return self.path / "usage-erasures"
 
+    def pin(self) -> None:
+        """Remember which database and lock this process has open: writing to them still works once they are deleted."""
+        self._pinned = {path: found for path in (self.database, self.sequencing_lock) if (found := identify_file(path))}
+
+    def is_removed(self) -> bool:
+        """Return whether a pinned file has been deleted, moved or replaced."""
+        return any(identify_file(path) != identity for path, identity in self._pinned.items())
+
+    def require_in_place(self) -> None:
+        """Raise Fenced if the folder `is_removed`."""
+        if self.is_removed():
+            message = f"the data folder {self.path}, its database or its lock was removed or replaced while it was open"
+            raise Fenced(message)
+
     def log(self) -> SqliteLog:
         """Open the log. Raises Unavailable, or Corrupt if it is missing or truncated."""
+        self.require_in_place()
         self._check_there()
         self._check_place()
         with self.translate_errors():
@@ -131,6 +147,7 @@ class Folder:
 
     def connection(self) -> sqlite3.Connection:
         """Open a connection that does not flush to disk itself; the log's connection does that."""
+        self.require_in_place()
         return connect(self.database, durable=False)
 
     def usage(self) -> SqliteUsage:
@@ -177,6 +194,13 @@ class SequencingLock:
         """Return a description of the process that has the lock, or had it last."""
         return self._lock.read_note() or "another process"
 
+    def explain(self) -> FolderInUse:
+        """Return the error for a lock that another process has."""
+        return FolderInUse(
+            f"another mnemolog {self._holder} runs on the data folder {self._folder.path};"
+            f" stop {self.holder()}, or give this one a folder of its own with --data"
+        )
+
     def release(self) -> None:
         """Release the lock."""
         self._lock.release()
@@ -184,11 +208,7 @@ class SequencingLock:
     def __enter__(self) -> Self:
         """Take the lock. Raises FolderInUse, or Unavailable if the folder cannot be written."""
         if not self.acquire():
-            message = (
-                f"another mnemolog {self._holder} runs on the data folder {self._folder.path};"
-                f" stop {self.holder()}, or give this one a folder of its own with --data"
-            )
-            raise FolderInUse(message)
+            raise self.explain()
         return self
 
     def __exit__(

@@ -8,7 +8,7 @@ Each round handles all commands that have arrived since the last one (group comm
 4. answer the callers.
 
 If the disk fails, only the round ends: callers get an error, and the state is rebuilt from the facts. If the log
-contradicts itself, the process ends.
+contradicts itself, or the folder is removed, the loop ends.
 """
 
 from __future__ import annotations
@@ -91,6 +91,8 @@ class Embedded:
         self.sequencing = PartitionHealth(0)
         self.projecting = PartitionHealth(0)
         self.log: SqliteLog = folder.log()
+        folder.pin()
+        self._folder = folder
         self.store = SqliteStore(folder.connection, RowCache(_CREDENTIALS))
         self.store.renew()
         self.projected = Watermark()
@@ -106,7 +108,6 @@ class Embedded:
         )
         self._state_connection = state
         self._folding = CheckpointThread(folder.connection, folder.database)
-        self._told = folder.translate_errors
         applied = partial(watch.applied, "projector", self.projecting)
         self._projector = Projector(self.log, self.store, applied=applied)
         self._usage = folder.usage()
@@ -149,6 +150,8 @@ class Embedded:
         """Why writes are refused; empty if they are not."""
         if self.failed is not None:
             return "stopped on an error"
+        if self._folder.is_removed():
+            return "the data folder was removed"
         return _UNWRITABLE if self._suffering else ""
 
     async def submit(self, envelope: Envelope) -> Outcome:
@@ -219,7 +222,7 @@ class Embedded:
 
     def _run(self) -> None:
         try:
-            with self._told():
+            with self._folder.translate_errors():
                 asyncio.run(self._main())
         except BaseException as error:  # noqa: BLE001 -- the thread ends, and the process must know
             self.failed = error
@@ -248,8 +251,11 @@ class Embedded:
                 resting = not arrived and self._rests()
                 if not resting:
                     await self._round(arrived)
+                if not arrived:
+                    self._folder.require_in_place()
             except DISK_ERRORS as error:
                 await self._suffer(error, arrived)
+        self._folder.require_in_place()
         await self._close()
 
     async def _recover(self) -> None:
@@ -274,6 +280,8 @@ class Embedded:
     async def _round(self, arrived: Sequence[Waiting]) -> None:
         offsets = await self.log.append(0, [waiting.record for waiting in arrived]) if arrived else []
         self._callers.add(arrived)
+        if any(waiting.appended for waiting in arrived):
+            self._folder.require_in_place()
         settle((w.loop, w.appended, at) for w, at in zip(arrived, offsets, strict=True) if w.appended is not None)
         done = await self._drain(offsets[-1] + 1 if offsets else None)
         if not (done or arrived) or time.monotonic() - self._kept_up > _NEVER_IDLE:
@@ -295,6 +303,7 @@ class Embedded:
             transaction = await self._sequencing.step()
             if transaction is None:
                 break
+            self._folder.require_in_place()  # after the commit, before anybody hears of it
             done = True
             await self._usage_erasing.take(transaction.facts)
             await self._project(self._sequencing.state.offset, quietly=not any(map(_of_memory, transaction.facts)))
@@ -366,6 +375,7 @@ class Embedded:
             try:
                 await self._recover()
             except DISK_ERRORS as again:
+                self._folder.require_in_place()
                 _log.warning("still cannot write: %s", again)
                 self._stopping.wait(_RETRY)
             else:
