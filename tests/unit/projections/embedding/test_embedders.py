@@ -187,9 +187,9 @@ def test_equal_texts_are_embedded_once_by_the_export_too(onnx: OnnxEmbedder, mon
     seen: list[int] = []
     forward = onnx._forward
 
-    def counting(windows: Sequence[Any], lot: int) -> Any:
+    def counting(windows: Sequence[Any], lot: int, **options) -> Any:
         seen.append(len(windows))
-        return forward(windows, lot)
+        return forward(windows, lot, **options)
 
     monkeypatch.setattr(onnx, "_forward", counting)
     assert rows(onnx, ["same", "other"] * 50).shape == (100, 384)

@@ -19,7 +19,7 @@ from mnemolog.domain.ports.storage import Embedder, Point, Scope
 from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.embedding import minilm, prepared_models, torch_export
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, folder_of
-from mnemolog.projections.embedding.onnx_model import GRAPH, MANIFEST, TOKENIZER, OnnxEmbedder, Unusable
+from mnemolog.projections.embedding.onnx_model import GRAPH, MANIFEST, TOKEN_GRAPH, TOKENIZER, OnnxEmbedder, Unusable
 from mnemolog.projections.embedding.prepared_models import folder_for, prepare, refusal
 from mnemolog.projections.embedding.torch_export import UnexportableError, samples
 from mnemolog.projections.embedding.torch_model import SentenceTransformerEmbedder
@@ -134,10 +134,11 @@ def test_a_model_without_a_limit_has_long_texts_in_windows_too(unlimited: str, t
         assert np.abs(found - mean).max() < 1e-5
 
 
-@pytest.mark.parametrize("name", [GRAPH, f"{GRAPH}.data", TOKENIZER, MANIFEST])
+@pytest.mark.parametrize("name", [TOKEN_GRAPH, f"{GRAPH}.data", TOKENIZER, MANIFEST])
 @pytest.mark.parametrize("damage", ["cut", "gone"])
 def test_a_damaged_export_is_not_believed(copy: Path, name: str, damage: str) -> None:
     """Whatever file is cut short or missing: loading says so, and never embeds with it."""
+    (copy / GRAPH).unlink()  # or it would take the place of a missing TOKEN_GRAPH
     file = copy / name
     if damage == "gone":
         file.unlink()
