@@ -17,7 +17,7 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager
-from typing import TypeVar
+from typing import TypeVar, cast
 from weakref import WeakValueDictionary
 
 from mnemolog.audit.log_reader import About, Facts, collected
@@ -28,6 +28,8 @@ from mnemolog.audit.past.state_at import Moment, PastRow, Then, replayed
 from mnemolog.audit.slot_places import OfSlot, SlotPlaces
 from mnemolog.audit.verification.stores import Project
 from mnemolog.domain.ports.audit import AuditQuestion, Earlier, NotAsked, OnProgress, silent
+from mnemolog.domain.ports.queries import MemoryRow
+from mnemolog.domain.ports.search import FoundMemory
 from mnemolog.domain.ports.storage import Embedder, Scope, embedded_part, reaches
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.schema import Json
@@ -78,6 +80,24 @@ class LogAudits:
 
         Raises NotAsked if it had too many memories.
         """
+        then, hits = await self._search(scope, query, threshold, as_of, told)
+        found = [row.plain() | {"similarity": similarity} for similarity, row in hits[:top]]
+        return {"model": self._embedder.model, "value": found, "erased": _erased(then)}
+
+    async def find(self, scope: Scope, query: str, threshold: float, top: int, as_of: str) -> Sequence[FoundMemory]:
+        """Search like `search`, and return the rows as the views had them."""
+        _, hits = await self._search(scope, query, threshold, as_of, silent)
+        return [FoundMemory(cast("MemoryRow", row.fields), similarity) for similarity, row in hits[:top]]
+
+    async def earlier(self, tenant: str, ids: Collection[str]) -> Earlier:
+        """Return what memories, spaces, sessions and their events said before they were changed."""
+        return await self._ask(tenant, lambda log: earlier(log, self._places, self._partitions, tenant, ids))
+
+    # ---- inside ------------------------------------------------------------------------------------------------------
+
+    async def _search(
+        self, scope: Scope, query: str, threshold: float, as_of: str, told: OnProgress
+    ) -> tuple[Then, list[tuple[float, PastRow]]]:
         moment = _moment(as_of)
         question = AuditQuestion(scope.tenant, agent=scope.agent, invoker=scope.invoker)
 
@@ -93,14 +113,7 @@ class LogAudits:
 
         then, hits = await self._ask(scope.tenant, ranked)
         asyncio.get_running_loop().call_later(_FOR, self._let_go)
-        found = [row.plain() | {"similarity": similarity} for similarity, row in hits if reaches(similarity, threshold)]
-        return {"model": self._embedder.model, "value": found[:top], "erased": _erased(then)}
-
-    async def earlier(self, tenant: str, ids: Collection[str]) -> Earlier:
-        """Return what memories, spaces, sessions and their events said before they were changed."""
-        return await self._ask(tenant, lambda log: earlier(log, self._places, self._partitions, tenant, ids))
-
-    # ---- inside ------------------------------------------------------------------------------------------------------
+        return then, [hit for hit in hits if reaches(hit[0], threshold)]
 
     async def _ask(self, tenant: str, work: Callable[[Facts], Awaitable[_T]]) -> _T:
         async def asked() -> _T:

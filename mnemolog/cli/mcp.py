@@ -8,14 +8,9 @@ from __future__ import annotations
 import argparse
 import asyncio
 import logging
-from collections.abc import Mapping
-from typing import Any
-from urllib.parse import quote
 
 from mnemolog.cli.terminal.options import common
 from mnemolog.client import AsyncMemory
-from mnemolog.client.requests import ClientRequest
-from mnemolog.domain.values.errors import MnemologError
 from mnemolog.runtime.settings.environment import server_named
 from mnemolog.runtime.settings.settings import Settings
 
@@ -40,39 +35,10 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
 
 
 async def _served(settings: Settings, options: argparse.Namespace) -> None:
-    from mnemolog.gateway.mcp.tools import Asker, server
+    from mnemolog.gateway.mcp.tools import Connection, server
 
     url = options.to or (None if options.data else server_named().url)
     user = options.user or (None if url else _SOMEBODY)
     async with AsyncMemory(url, token=options.token) if url else AsyncMemory(settings.data) as memory:
-        asker = Asker(_Asking(memory), user, options.agent)
-        await server(lambda _: asker).run_stdio_async()
-
-
-class _Asking:
-    """Sends requests to the native routes of a folder or server."""
-
-    def __init__(self, memory: AsyncMemory) -> None:
-        """`memory` is the client to use."""
-        self._ask = memory._ask  # noqa: SLF001 -- the same requests, but with plain JSON answers
-
-    async def __call__(
-        self,
-        method: str,
-        path: str,
-        body: Mapping[str, Any] | None = None,
-        *,
-        id: str = "",  # noqa: A002 -- what the path calls it
-        query: Mapping[str, Any] | None = None,
-    ) -> Any:
-        """Return the JSON of the response. Raises ToolError."""
-        from mcp.server.mcpserver.exceptions import ToolError
-
-        where = path.format(id=quote(id, safe=""))
-        request: ClientRequest[Any] = ClientRequest(
-            method, where, lambda said: said, None if body is None else dict(body), query or {}
-        )
-        try:
-            return await self._ask(request)
-        except MnemologError as error:
-            raise ToolError(str(error)) from None
+        connection = Connection(memory, user, options.agent)
+        await server(lambda _: connection).run_stdio_async()

@@ -11,6 +11,7 @@ All errors say what to do:
 
 MnemologError
 ├── Invalid          an argument is invalid, and nothing has been stored; also a ValueError
+│   └── TooLarge     it is beyond a limit in bytes
 ├── NotAllowed       the credential is missing, unknown, or lacks a right
 ├── NotFound         nothing has this id or name, or the credential may not see it; also a LookupError
 ├── Conflict         the change was not made, mostly because somebody else has written since
@@ -21,7 +22,7 @@ MnemologError
 from __future__ import annotations
 
 from mnemolog.client.asynchronous import AsyncConversation, AsyncMemory
-from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound
+from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound, TooLarge
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hit, Hits, Message, Page, Person, Version
 from mnemolog.client.synchronous import Conversation, Memory
 from mnemolog.domain.values.errors import FolderInUse, MnemologError, Unavailable
@@ -45,6 +46,7 @@ __all__ = [
     "NotFound",
     "Page",
     "Person",
+    "TooLarge",
     "Unavailable",
     "Version",
 ]

@@ -14,8 +14,9 @@ from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
 from mnemolog.client import requests
+from mnemolog.client.errors import TooLarge
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
-from mnemolog.client.requests import ClientRequest
+from mnemolog.client.requests import ClientRequest, Name
 from mnemolog.client.transport import Token, Verify, open_transport
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
 
@@ -49,16 +50,17 @@ class AsyncMemory:
 
     # ---- memories ----------------------------------------------------------------------------------------------------
 
-    async def add(
+    async def add(  # noqa: PLR0913 -- the fields of a memory, by name
         self,
         text: str,
         *,
-        user: str | None = None,
-        agent: str = "assistant",
-        key: str | None = None,
+        user: Name | None = None,
+        agent: Name = "assistant",
+        key: Name | None = None,
         metadata: Mapping[str, Any] | None = None,
         expected: int | None = None,
-        created: str | None = None,
+        created: str | date | None = None,
+        idempotency_key: str | None = None,
     ) -> Entry:
         """Add a memory about a user and return it. Searches find it from now on.
 
@@ -66,14 +68,24 @@ class AsyncMemory:
 
         With a `key` of your own, it replaces an earlier memory with that key. With `expected`, the version that you
         have read (0 for none), it does so only if it has not changed since. `created` is an ISO-8601 time, if the fact
-        is older than the memory. Raises Conflict, Invalid.
+        is older than the memory. For a day, a call with the same `idempotency_key` adds nothing.
+        Raises Conflict, Invalid.
         """
-        return await self._ask(
-            requests.add(text, metadata, user=user, agent=agent, key=key, expected=expected, created=created)
+        return await self.send(
+            requests.add(
+                text,
+                metadata,
+                user=user,
+                agent=agent,
+                key=key,
+                expected=expected,
+                created=created,
+                idempotency_key=idempotency_key,
+            )
         )
 
     async def add_many(
-        self, memories: Sequence[Mapping[str, Any]], *, user: str | None = None, agent: str = "assistant"
+        self, memories: Sequence[Mapping[str, Any]], *, user: Name | None = None, agent: Name = "assistant"
     ) -> builtins.list[Entry]:
         """Keep many texts, several times faster than one by one: mappings of `text` and what else `add` takes.
 
@@ -82,7 +94,7 @@ class AsyncMemory:
         """
         added: builtins.list[Entry] = []
         for request in builtins.list(requests.add_many(memories, user, agent)):
-            found = await self._ask(request)
+            found = await self.send(request)
             if found.refused is not None:
                 raise found.refused
             added += found.entries
@@ -92,8 +104,8 @@ class AsyncMemory:
         self,
         query: str,
         *,
-        user: str | None = None,
-        agent: str = "assistant",
+        user: Name | None = None,
+        agent: Name = "assistant",
         limit: int = 10,
         threshold: float | None = None,
         where: Mapping[str, Any] | None = None,
@@ -102,49 +114,54 @@ class AsyncMemory:
     ) -> Hits:
         """Search an agent's memories about a user. Return at most `limit` results, best first.
 
-        1. `where` is a condition on the metadata, such as `{"topic": "ui", "score": {"$gte": 3}}`. The operators are
-           `$ne`, `$gt`, `$gte`, `$lt`, `$lte` and `$in`.
+        1. `where` is a condition on the metadata, such as `{"topic": "ui", "score": {"$gte": 3}}`. The manual lists
+           the operators.
         2. `mode` is "meaning", "words" or "both". `threshold` is the least similarity of meaning, from 0 to 1.
         3. `as_of`, a time or a day, searches the memories of that time that are not erased.
         """
         asked = {"user": user, "agent": agent, "limit": limit, "threshold": threshold, "mode": mode}
-        return await self._ask(requests.search(query, where, as_of=as_of, **asked))
+        return await self.send(requests.search(query, where, as_of=as_of, **asked))
 
-    async def get(self, id: str) -> Entry:  # noqa: A002 -- what it is called everywhere
+    async def get(self, id: Name) -> Entry:  # noqa: A002 -- what it is called everywhere
         """Return a memory by its id. Raises NotFound."""
-        return await self._ask(requests.get(id))
+        return await self.send(requests.get(id))
 
     async def list(
         self,
         *,
-        user: str | None = None,
-        agent: str | None = None,
-        key: str | None = None,
+        user: Name | None = None,
+        agent: Name | None = None,
+        key: Name | None = None,
         where: Mapping[str, Any] | None = None,
         limit: int = 50,
         after: str | None = None,
     ) -> Page[Entry]:
         """Return a page of memories, oldest first. For the next page, pass its `next` as `after`."""
-        return await self._ask(requests.page(where, user=user, agent=agent, key=key, limit=limit, after=after))
+        request = partial(requests.page, where, user=user, agent=agent, key=key)
+        page = await self.send(request(limit=limit, after=after))
+        while page.next is not None and len(page) < limit:  # an answer is also limited by its bytes
+            more = await self.send(request(limit=limit - len(page), after=page.next))
+            page = Page([*page, *more], more.next)
+        return page
 
     async def update(
         self,
-        id: str,  # noqa: A002
+        id: Name,  # noqa: A002
         *,
         text: str | None = None,
         metadata: Mapping[str, Any] | None = None,
         expected: int | None = None,
     ) -> Entry:
         """Replace a memory's text, its metadata or both, and return it. Raises Conflict, NotFound."""
-        return await self._ask(requests.update(id, text, metadata, expected))
+        return await self.send(requests.update(id, text, metadata, expected))
 
-    async def delete(self, id: str) -> None:  # noqa: A002
+    async def delete(self, id: Name) -> None:  # noqa: A002
         """Erase a memory with its history. Raises NotFound."""
-        await self._ask(requests.delete(id))
+        await self.send(requests.delete(id))
 
-    async def history(self, id: str) -> builtins.list[Version]:  # noqa: A002
+    async def history(self, id: Name) -> builtins.list[Version]:  # noqa: A002
         """Return all versions of a memory, oldest first. Raises NotFound."""
-        return await self._ask(requests.history(id))
+        return await self.send(requests.history(id))
 
     # ---- people ------------------------------------------------------------------------------------------------------
 
@@ -152,21 +169,21 @@ class AsyncMemory:
         """Return the users about whom there is data, by name."""
         return await self._all(requests.people)
 
-    async def forget(self, *, user: str) -> Forgotten:
+    async def forget(self, *, user: Name) -> Forgotten:
         """Erase all data about a user, of all agents: memories, conversations, sessions, credentials.
 
         When this returns, the data is hidden. It is gone from all files soon after. Raises NotFound if there is none.
         """
-        return await self._ask(requests.forget(user))
+        return await self.send(requests.forget(user))
 
     # ---- conversations -----------------------------------------------------------------------------------------------
 
-    def conversation(self, name: str, *, user: str | None = None, agent: str = "assistant") -> AsyncConversation:
+    def conversation(self, name: Name, *, user: Name | None = None, agent: Name = "assistant") -> AsyncConversation:
         """Return the conversation with this name, which you choose. It need not exist yet."""
         return AsyncConversation(self, name, user, agent)
 
     async def conversations(
-        self, *, user: str | None = None, agent: str | None = None
+        self, *, user: Name | None = None, agent: Name | None = None
     ) -> builtins.list[ConversationSummary]:
         """Return a user's conversations, the one with the newest message first."""
         return await self._all(partial(requests.conversations, user=user, agent=agent))
@@ -189,14 +206,15 @@ class AsyncMemory:
 
     async def _all(self, request: Callable[[str | None], ClientRequest[Page[T]]]) -> builtins.list[T]:
         """Return the entries of all pages. `request` takes the `next` of the page before, None for the first."""
-        page = await self._ask(request(None))
+        page = await self.send(request(None))
         found = builtins.list(page)
         while page.next is not None:
-            page = await self._ask(request(page.next))
+            page = await self.send(request(page.next))
             found += page
         return found
 
-    async def _ask(self, request: ClientRequest[T]) -> T:
+    async def send(self, request: ClientRequest[T]) -> T:
+        """Run a call from `mnemolog.client.requests`, repeating it while the server is unavailable."""
         deadline = time.monotonic() + self._patience
         for tries in count():
             answer = None
@@ -218,15 +236,17 @@ class AsyncMemory:
             await asyncio.sleep(wait)
         raise AssertionError
 
+    _ask = send
+
 
 class AsyncConversation:
     """The messages between a user and an agent, in order."""
 
-    def __init__(self, memory: AsyncMemory, name: str, user: str | None, agent: str) -> None:
+    def __init__(self, memory: AsyncMemory, name: Name, user: Name | None, agent: Name) -> None:
         """Use `AsyncMemory.conversation` to get one."""
-        self._ask, self._all = memory._ask, memory._all  # noqa: SLF001 -- a part of it
+        self._send, self._all = memory.send, memory._all  # noqa: SLF001 -- a part of it
         self._whose = {"user": user, "agent": agent}
-        self.name = name
+        self.name = name if isinstance(name, str) else requests.format_name("name", name)
 
     async def add(self, role: str, text: str) -> Message:
         """Add a message by "user", "assistant", "system" or "tool", and return it."""
@@ -235,21 +255,26 @@ class AsyncConversation:
     async def add_many(self, messages: Sequence[Mapping[str, Any]]) -> list[Message]:
         """Add messages in this order. Each has `role` and `text`, and optionally `metadata` and `created`.
 
-        Up to 200 are added together: if one is refused, all are.
+        Up to 200 messages and 4 MB are added together: if one is refused, all are.
         """
-        most = requests.MOST_AT_ONCE
         added: list[Message] = []
-        for start in range(0, len(messages), most):
-            some = await self._ask(requests.say(self.name, self._whose, messages[start : start + most]))
-            added += some
+        for batch in requests.split_messages(messages):
+            added += await self._send(requests.say(self.name, self._whose, batch))
         return added
 
     async def messages(self, last: int | None = None) -> list[Message]:
         """Return all messages, or the `last` ones, up to 1,000. Empty if the conversation does not exist."""
         if last is not None:
-            return await self._ask(requests.messages(self.name, self._whose, last=last))
+            try:
+                return await self._send(requests.messages(self.name, self._whose, last=last))
+            except TooLarge:
+                return (await self.messages())[-last:]
         return await self._all(partial(requests.messages_after, self.name, self._whose))
 
     async def delete(self) -> None:
         """Erase the conversation. Raises NotFound if there is none."""
-        await self._ask(requests.end(self.name, self._whose))
+        await self._send(requests.end(self.name, self._whose))
+
+    async def delete_message(self, id: Name) -> None:  # noqa: A002
+        """Erase one message by its id. Raises NotFound."""
+        await self._send(requests.delete_message(id))

@@ -9,6 +9,10 @@ class Invalid(MnemologError, ValueError):
     """The arguments are invalid; nothing has been stored."""
 
 
+class TooLarge(Invalid):
+    """The request, or its answer, is beyond a limit in bytes."""
+
+
 class NotAllowed(MnemologError):
     """The credential is missing, unknown, or lacks a right."""
 

@@ -9,19 +9,24 @@ from __future__ import annotations
 import json
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime
 from http import HTTPStatus
+from numbers import Integral
 from typing import Any, Generic, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode
 
+from mnemolog.api import ROUTES
 from mnemolog.client import models
-from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound
+from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound, TooLarge
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Json, Message, Page, Person, Version
 from mnemolog.domain.values.errors import MnemologError, Unavailable
+from mnemolog.domain.values.rules import COMMAND_LIMIT
 
 T = TypeVar("T")
-Whose = Mapping[str, str | None]
+Name = str | int | uuid.UUID
+"""An id or a name. It is stored as text, so 42 and "42" are the same."""
+Whose = Mapping[str, Name | None]
 """A user and an agent; a person's token needs no user."""
 _FINE = 300
 _AGAIN = frozenset({429, 502, 503, 504})
@@ -34,6 +39,9 @@ LONGEST_QUERY = 5_000
 """How many characters a search may have. Frameworks search for whole messages, of which the beginning must do."""
 _BATCH, _BATCH_BYTES = 100, 1 << 20
 """How many memories one request adds, and how long it may be unless a single memory is longer."""
+_MESSAGE_BYTES = COMMAND_LIMIT - (64 << 10)
+"""How long the messages of one request may be; the rest of a command is for names."""
+_NAMES = frozenset({"user", "agent", "key", "name", "id"})
 _NEW = ("text", "user", "agent", "key", "metadata", "expected", "created")
 
 
@@ -56,7 +64,10 @@ class AddedMany(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ClientRequest(Generic[T]):
-    """A request, with the function that reads its response."""
+    """A call, with the function that reads its result; see `make_request`.
+
+    A server gets it as `method`, `target` and `content`, a folder as `operation` and `encoded_arguments`.
+    """
 
     method: str
     path: str
@@ -64,6 +75,13 @@ class ClientRequest(Generic[T]):
     body: Json | None = None
     query: Mapping[str, Any] = field(default_factory=dict)
     key: str = field(default_factory=lambda: str(uuid.uuid4()))
+    operation: str = ""
+    arguments: Json = field(default_factory=dict)
+
+    @property
+    def encoded_arguments(self) -> bytes:
+        """The arguments as JSON. Raises Invalid if JSON does not support a value."""
+        return _json(self.arguments)
 
     @property
     def target(self) -> str:
@@ -113,6 +131,8 @@ def _refusal(status: int, said: Json) -> MnemologError:
     detail = str(said.get("detail") or f"the server answers {status}")
     if status == 409:  # noqa: PLR2004 -- Conflict
         return Conflict(detail, said.get("existing"))
+    if said.get("reason") == "too-large":
+        return TooLarge(detail)
     away = status >= _SERVER or status in _AGAIN
     return _REFUSALS.get(status, Unavailable if away else Invalid)(detail)
 
@@ -135,50 +155,110 @@ def _problem(body: bytes) -> Json:
     return said if isinstance(said, dict) else {}
 
 
-def _json(said: Json) -> bytes:
+def _json(said: object) -> bytes:
     try:
-        return json.dumps(said, allow_nan=False, ensure_ascii=False).encode()
-    except (TypeError, ValueError) as error:
+        return json.dumps(said, allow_nan=False, ensure_ascii=False, default=_to_text).encode()
+    except (TypeError, ValueError, RecursionError) as error:
         message = f"only what JSON can say can be kept: {error}"
         raise Invalid(message) from None
 
 
-def _given(**fields: Any) -> Json:
-    """Return the arguments that are not None."""
-    return {name: value for name, value in fields.items() if value is not None}
+def _to_text(value: object) -> str:
+    """Return a time or a UUID as JSON has it."""
+    if isinstance(value, datetime):
+        return (value if value.tzinfo else value.astimezone(UTC)).isoformat()  # without a zone it is this machine's
+    if isinstance(value, date | uuid.UUID):
+        return str(value)
+    message = f"a value of type {type(value).__name__} is no JSON"
+    raise TypeError(message)
+
+
+def format_name(argument: str, value: object) -> str:
+    """Return an id or a name as text. Raises Invalid."""
+    if isinstance(value, uuid.UUID):
+        return str(value)
+    if isinstance(value, Integral) and not isinstance(value, bool):
+        return str(int(value))
+    if not isinstance(value, str) or not value.strip():
+        message = f"{argument}: must be a text that is not blank, a whole number or a UUID"
+        raise Invalid(message)
+    return str(json.loads(_json(value)))  # the value of an enum's member, and no half of a surrogate pair
+
+
+def _clean_arguments(arguments: Mapping[str, Any]) -> Json:
+    """Return the arguments that are not None, with names as texts and mappings as dicts."""
+    return {
+        name: format_name(name, value) if name in _NAMES else dict(value) if isinstance(value, Mapping) else value
+        for name, value in arguments.items()
+        if value is not None
+    }
+
+
+def make_request(operation: str, read: Callable[[Any], T], /, **given: Any) -> ClientRequest[T]:
+    """Return the call of a use case in `mnemolog.api`. Arguments that are None are left out. Raises Invalid."""
+    route, arguments = ROUTES[operation], _clean_arguments(given)
+    in_path = {name: quote(format_name(name, given[name]), safe="") for name in given if f"{{{name}}}" in route.path}
+    rest = {name: value for name, value in arguments.items() if name not in in_path}
+    body, query = (rest, {}) if route.has_body else (None, {name: _format_query(one) for name, one in rest.items()})
+    path = route.path.format_map(in_path)
+    return ClientRequest(route.method, path, read, body, query, operation=operation, arguments=arguments)
+
+
+def _format_query(value: object) -> str:
+    if isinstance(value, str):
+        return value
+    return _to_text(value) if isinstance(value, date | uuid.UUID) else _json(value).decode()
+
+
+def _split_batches(items: Iterable[Json], most: int, most_bytes: int) -> Iterator[list[Json]]:
+    """Yield the items in lists within both limits, unless a single one is longer."""
+    batch: list[Json] = []
+    size = 0
+    for item in items:
+        length = len(_json(item))
+        if batch and (len(batch) == most or size + length > most_bytes):
+            yield batch
+            batch, size = [], 0
+        batch.append(item)
+        size += length
+    if batch:
+        yield batch
+
+
+def _require_mapping(noun: str, item: object) -> Json:
+    if not isinstance(item, Mapping):
+        message = f'a {noun} is a mapping such as {{"text": "…"}}, not a {type(item).__name__}'
+        raise Invalid(message)
+    return dict(item)
 
 
 # ---- memories --------------------------------------------------------------------------------------------------------
 
 
-def add(text: str, metadata: Mapping[str, Any] | None, **about: Any) -> ClientRequest[Entry]:
+def add(
+    text: str, metadata: Mapping[str, Any] | None, *, idempotency_key: str | None = None, **about: Any
+) -> ClientRequest[Entry]:
     """Add a memory."""
-    body = _given(metadata=None if metadata is None else dict(metadata), **about)
-    return ClientRequest("POST", "/memories", models.entry, {"text": text, **body})
+    request = make_request("memories.add", models.entry, text=text, metadata=metadata, **about)
+    if idempotency_key is None:
+        return request
+    return replace(request, key=quote(format_name("idempotency_key", idempotency_key)))  # it becomes a header
 
 
-def add_many(memories: Iterable[Mapping[str, Any]], user: str | None, agent: str) -> Iterator[ClientRequest[AddedMany]]:
+def add_many(
+    memories: Iterable[Mapping[str, Any]], user: Name | None, agent: Name
+) -> Iterator[ClientRequest[AddedMany]]:
     """Add memories with as few requests as their limits allow. Raises Invalid for an unknown field."""
-    some: list[Json] = []
-    size = 0
-    for said in memories:
-        for name in said:
+
+    def complete(memory: Mapping[str, Any]) -> Json:
+        for name in _require_mapping("memory", memory):
             if name not in _NEW:
                 message = f"a memory has no {name!r}; there are {', '.join(_NEW)}"
                 raise Invalid(message)
-        one = _given(**{"text": "", "user": user, "agent": agent, **said})
-        length = len(_json(one))
-        if some and (len(some) == _BATCH or size + length > _BATCH_BYTES):
-            yield _batch(some)
-            some, size = [], 0
-        some.append(one)
-        size += length
-    if some:
-        yield _batch(some)
+        return _clean_arguments({"text": "", "user": user, "agent": agent, **memory})
 
-
-def _batch(memories: list[Json]) -> ClientRequest[AddedMany]:
-    return ClientRequest("POST", "/memories/batch", _added, {"memories": memories})
+    for batch in _split_batches(map(complete, memories), _BATCH, _BATCH_BYTES):
+        yield make_request("memories.add_many", _added, memories=batch)
 
 
 def _added(said: Json) -> AddedMany:
@@ -190,47 +270,34 @@ def search(
     query: str, where: Mapping[str, Any] | None, *, as_of: str | date | None, **asked: Any
 ) -> ClientRequest[Hits]:
     """Search memories."""
-    if isinstance(as_of, datetime):
-        as_of = as_of.astimezone(UTC)  # without a zone it is this machine's time
-    when = as_of.isoformat() if isinstance(as_of, date) else as_of
-    wanted = _given(where=None if where is None else dict(where), as_of=when, **asked)
-    return ClientRequest("POST", "/memories/search", models.hits, {"query": query, **wanted})
+    return make_request("memories.search", models.hits, query=query, where=where, as_of=as_of, **asked)
 
 
-def get(identifier: str) -> ClientRequest[Entry]:
+def get(identifier: Name) -> ClientRequest[Entry]:
     """Return a memory."""
-    return ClientRequest("GET", _memory(identifier), models.entry)
+    return make_request("memories.get", models.entry, id=identifier)
 
 
 def page(where: Mapping[str, Any] | None, **asked: Any) -> ClientRequest[Page[Entry]]:
     """Return a page of memories."""
-    wanted = None if where is None else _json(dict(where)).decode()
-    return ClientRequest("GET", "/memories", models.page(models.entry), query={**asked, "where": wanted})
+    return make_request("memories.page", models.page(models.entry), where=where, **asked)
 
 
 def update(
-    identifier: str, text: str | None, metadata: Mapping[str, Any] | None, expected: int | None
+    identifier: Name, text: str | None, metadata: Mapping[str, Any] | None, expected: int | None
 ) -> ClientRequest[Entry]:
     """Change a memory."""
-    changes = _given(text=text, metadata=None if metadata is None else dict(metadata), expected=expected)
-    return ClientRequest("PATCH", _memory(identifier), models.entry, changes)
+    return make_request("memories.update", models.entry, id=identifier, text=text, metadata=metadata, expected=expected)
 
 
-def delete(identifier: str) -> ClientRequest[None]:
+def delete(identifier: Name) -> ClientRequest[None]:
     """Erase a memory."""
-    return ClientRequest("DELETE", _memory(identifier), models.nothing)
+    return make_request("memories.delete", models.nothing, id=identifier)
 
 
-def history(identifier: str) -> ClientRequest[list[Version]]:
+def history(identifier: Name) -> ClientRequest[list[Version]]:
     """Return the versions of a memory."""
-    return ClientRequest("GET", f"{_memory(identifier)}/history", models.versions)
-
-
-def _memory(identifier: str) -> str:
-    if not identifier:
-        message = "an id is a text that is not empty"
-        raise Invalid(message)
-    return f"/memories/{quote(identifier, safe='')}"
+    return make_request("memories.history", models.versions, id=identifier)
 
 
 # ---- people ----------------------------------------------------------------------------------------------------------
@@ -238,51 +305,51 @@ def _memory(identifier: str) -> str:
 
 def people(after: str | None) -> ClientRequest[Page[Person]]:
     """Return a page of users."""
-    return ClientRequest("GET", "/people", models.page(models.person), query={"limit": PAGE, "after": after})
+    return make_request("people.page", models.page(models.person), limit=PAGE, after=after)
 
 
-def forget(user: str) -> ClientRequest[Forgotten]:
+def forget(user: Name) -> ClientRequest[Forgotten]:
     """Erase a user."""
-    if not user.strip():
-        message = "user: a text that is not blank"
-        raise Invalid(message)
-    return ClientRequest("DELETE", f"/people/{quote(user, safe='')}", models.forgotten)
+    return make_request("people.erase", models.forgotten, user=user)
 
 
 # ---- conversations ---------------------------------------------------------------------------------------------------
 
 
-def conversations(after: str | None, **whose: str | None) -> ClientRequest[Page[ConversationSummary]]:
+def conversations(after: str | None, **whose: Name | None) -> ClientRequest[Page[ConversationSummary]]:
     """Return a page of conversations."""
-    query = {**whose, "limit": PAGE, "after": after}
-    return ClientRequest("GET", "/conversations", models.page(models.conversation), query=query)
+    return make_request("conversations.page", models.page(models.conversation), **whose, limit=PAGE, after=after)
 
 
-def say(name: str, whose: Whose, messages: Sequence[Mapping[str, Any]]) -> ClientRequest[Page[Message]]:
+def say(name: Name, whose: Whose, messages: Sequence[Mapping[str, Any]]) -> ClientRequest[Page[Message]]:
     """Add messages to a conversation."""
-    body = {**_given(**whose), "messages": [dict(one) for one in messages]}
-    return ClientRequest("POST", f"{_conversation(name)}/messages", models.page(models.message), body)
-
-
-def messages(name: str, whose: Whose, **asked: Any) -> ClientRequest[Page[Message]]:
-    """Return messages of a conversation."""
-    return ClientRequest(
-        "GET", f"{_conversation(name)}/messages", models.page(models.message), query={**whose, **asked}
+    return make_request(
+        "conversations.append", models.page(models.message), name=name, **whose, messages=[*map(dict, messages)]
     )
 
 
-def messages_after(name: str, whose: Whose, after: str | None) -> ClientRequest[Page[Message]]:
+def split_messages(messages: Sequence[Mapping[str, Any]]) -> list[list[Json]]:
+    """Return the messages in lists that one request each can add. Raises Invalid."""
+    return list(_split_batches((_require_mapping("message", one) for one in messages), MOST_AT_ONCE, _MESSAGE_BYTES))
+
+
+def messages(name: Name, whose: Whose, **asked: Any) -> ClientRequest[Page[Message]]:
+    """Return messages of a conversation."""
+    return make_request("conversations.messages", models.page(models.message), name=name, **whose, **asked)
+
+
+def messages_after(name: Name, whose: Whose, after: str | None) -> ClientRequest[Page[Message]]:
     """Return a page of a conversation's messages."""
     return messages(name, whose, limit=PAGE, after=after)
 
 
-def end(name: str, whose: Whose) -> ClientRequest[None]:
+def end(name: Name, whose: Whose) -> ClientRequest[None]:
     """Erase a conversation."""
-    return ClientRequest("DELETE", _conversation(name), models.nothing, query=whose)
+    return make_request("conversations.delete", models.nothing, name=name, **whose)
 
 
-def _conversation(name: str) -> str:
-    if not name.strip():
-        message = "a conversation's name is a text that is not blank"
-        raise Invalid(message)
-    return f"/conversations/{quote(name, safe='')}"
+def delete_message(identifier: Name) -> ClientRequest[None]:
+    """Erase a message. Servers of all versions do that at SAP's route."""
+    arguments = {"id": format_name("id", identifier)}
+    path = f"/v1/messages({quote(arguments['id'], safe='')})"
+    return ClientRequest("DELETE", path, models.nothing, operation="conversations.delete_message", arguments=arguments)

@@ -13,8 +13,9 @@ from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
 from mnemolog.client import requests
+from mnemolog.client.errors import TooLarge
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
-from mnemolog.client.requests import ClientRequest
+from mnemolog.client.requests import ClientRequest, Name
 from mnemolog.client.transport import Token, Verify, open_transport
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
 
@@ -48,16 +49,17 @@ class Memory:
 
     # ---- memories ----------------------------------------------------------------------------------------------------
 
-    def add(
+    def add(  # noqa: PLR0913 -- the fields of a memory, by name
         self,
         text: str,
         *,
-        user: str | None = None,
-        agent: str = "assistant",
-        key: str | None = None,
+        user: Name | None = None,
+        agent: Name = "assistant",
+        key: Name | None = None,
         metadata: Mapping[str, Any] | None = None,
         expected: int | None = None,
-        created: str | None = None,
+        created: str | date | None = None,
+        idempotency_key: str | None = None,
     ) -> Entry:
         """Add a memory about a user and return it. Searches find it from now on.
 
@@ -65,14 +67,24 @@ class Memory:
 
         With a `key` of your own, it replaces an earlier memory with that key. With `expected`, the version that you
         have read (0 for none), it does so only if it has not changed since. `created` is an ISO-8601 time, if the fact
-        is older than the memory. Raises Conflict, Invalid.
+        is older than the memory. For a day, a call with the same `idempotency_key` adds nothing.
+        Raises Conflict, Invalid.
         """
-        return self._ask(
-            requests.add(text, metadata, user=user, agent=agent, key=key, expected=expected, created=created)
+        return self.send(
+            requests.add(
+                text,
+                metadata,
+                user=user,
+                agent=agent,
+                key=key,
+                expected=expected,
+                created=created,
+                idempotency_key=idempotency_key,
+            )
         )
 
     def add_many(
-        self, memories: Sequence[Mapping[str, Any]], *, user: str | None = None, agent: str = "assistant"
+        self, memories: Sequence[Mapping[str, Any]], *, user: Name | None = None, agent: Name = "assistant"
     ) -> builtins.list[Entry]:
         """Keep many texts, several times faster than one by one: mappings of `text` and what else `add` takes.
 
@@ -81,7 +93,7 @@ class Memory:
         """
         added: builtins.list[Entry] = []
         for request in builtins.list(requests.add_many(memories, user, agent)):
-            found = self._ask(request)
+            found = self.send(request)
             if found.refused is not None:
                 raise found.refused
             added += found.entries
@@ -91,8 +103,8 @@ class Memory:
         self,
         query: str,
         *,
-        user: str | None = None,
-        agent: str = "assistant",
+        user: Name | None = None,
+        agent: Name = "assistant",
         limit: int = 10,
         threshold: float | None = None,
         where: Mapping[str, Any] | None = None,
@@ -101,49 +113,54 @@ class Memory:
     ) -> Hits:
         """Search an agent's memories about a user. Return at most `limit` results, best first.
 
-        1. `where` is a condition on the metadata, such as `{"topic": "ui", "score": {"$gte": 3}}`. The operators are
-           `$ne`, `$gt`, `$gte`, `$lt`, `$lte` and `$in`.
+        1. `where` is a condition on the metadata, such as `{"topic": "ui", "score": {"$gte": 3}}`. The manual lists
+           the operators.
         2. `mode` is "meaning", "words" or "both". `threshold` is the least similarity of meaning, from 0 to 1.
         3. `as_of`, a time or a day, searches the memories of that time that are not erased.
         """
         asked = {"user": user, "agent": agent, "limit": limit, "threshold": threshold, "mode": mode}
-        return self._ask(requests.search(query, where, as_of=as_of, **asked))
+        return self.send(requests.search(query, where, as_of=as_of, **asked))
 
-    def get(self, id: str) -> Entry:  # noqa: A002 -- what it is called everywhere
+    def get(self, id: Name) -> Entry:  # noqa: A002 -- what it is called everywhere
         """Return a memory by its id. Raises NotFound."""
-        return self._ask(requests.get(id))
+        return self.send(requests.get(id))
 
     def list(
         self,
         *,
-        user: str | None = None,
-        agent: str | None = None,
-        key: str | None = None,
+        user: Name | None = None,
+        agent: Name | None = None,
+        key: Name | None = None,
         where: Mapping[str, Any] | None = None,
         limit: int = 50,
         after: str | None = None,
     ) -> Page[Entry]:
         """Return a page of memories, oldest first. For the next page, pass its `next` as `after`."""
-        return self._ask(requests.page(where, user=user, agent=agent, key=key, limit=limit, after=after))
+        request = partial(requests.page, where, user=user, agent=agent, key=key)
+        page = self.send(request(limit=limit, after=after))
+        while page.next is not None and len(page) < limit:  # an answer is also limited by its bytes
+            more = self.send(request(limit=limit - len(page), after=page.next))
+            page = Page([*page, *more], more.next)
+        return page
 
     def update(
         self,
-        id: str,  # noqa: A002
+        id: Name,  # noqa: A002
         *,
         text: str | None = None,
         metadata: Mapping[str, Any] | None = None,
         expected: int | None = None,
     ) -> Entry:
         """Replace a memory's text, its metadata or both, and return it. Raises Conflict, NotFound."""
-        return self._ask(requests.update(id, text, metadata, expected))
+        return self.send(requests.update(id, text, metadata, expected))
 
-    def delete(self, id: str) -> None:  # noqa: A002
+    def delete(self, id: Name) -> None:  # noqa: A002
         """Erase a memory with its history. Raises NotFound."""
-        self._ask(requests.delete(id))
+        self.send(requests.delete(id))
 
-    def history(self, id: str) -> builtins.list[Version]:  # noqa: A002
+    def history(self, id: Name) -> builtins.list[Version]:  # noqa: A002
         """Return all versions of a memory, oldest first. Raises NotFound."""
-        return self._ask(requests.history(id))
+        return self.send(requests.history(id))
 
     # ---- people ------------------------------------------------------------------------------------------------------
 
@@ -151,20 +168,22 @@ class Memory:
         """Return the users about whom there is data, by name."""
         return self._all(requests.people)
 
-    def forget(self, *, user: str) -> Forgotten:
+    def forget(self, *, user: Name) -> Forgotten:
         """Erase all data about a user, of all agents: memories, conversations, sessions, credentials.
 
         When this returns, the data is hidden. It is gone from all files soon after. Raises NotFound if there is none.
         """
-        return self._ask(requests.forget(user))
+        return self.send(requests.forget(user))
 
     # ---- conversations -----------------------------------------------------------------------------------------------
 
-    def conversation(self, name: str, *, user: str | None = None, agent: str = "assistant") -> Conversation:
+    def conversation(self, name: Name, *, user: Name | None = None, agent: Name = "assistant") -> Conversation:
         """Return the conversation with this name, which you choose. It need not exist yet."""
         return Conversation(self, name, user, agent)
 
-    def conversations(self, *, user: str | None = None, agent: str | None = None) -> builtins.list[ConversationSummary]:
+    def conversations(
+        self, *, user: Name | None = None, agent: Name | None = None
+    ) -> builtins.list[ConversationSummary]:
         """Return a user's conversations, the one with the newest message first."""
         return self._all(partial(requests.conversations, user=user, agent=agent))
 
@@ -186,14 +205,15 @@ class Memory:
 
     def _all(self, request: Callable[[str | None], ClientRequest[Page[T]]]) -> builtins.list[T]:
         """Return the entries of all pages. `request` takes the `next` of the page before, None for the first."""
-        page = self._ask(request(None))
+        page = self.send(request(None))
         found = builtins.list(page)
         while page.next is not None:
-            page = self._ask(request(page.next))
+            page = self.send(request(page.next))
             found += page
         return found
 
-    def _ask(self, request: ClientRequest[T]) -> T:
+    def send(self, request: ClientRequest[T]) -> T:
+        """Run a call from `mnemolog.client.requests`, repeating it while the server is unavailable."""
         deadline = time.monotonic() + self._patience
         for tries in count():
             answer = None
@@ -219,11 +239,11 @@ class Memory:
 class Conversation:
     """The messages between a user and an agent, in order."""
 
-    def __init__(self, memory: Memory, name: str, user: str | None, agent: str) -> None:
+    def __init__(self, memory: Memory, name: Name, user: Name | None, agent: Name) -> None:
         """Use `Memory.conversation` to get one."""
-        self._ask, self._all = memory._ask, memory._all  # noqa: SLF001 -- a part of it
+        self._send, self._all = memory.send, memory._all  # noqa: SLF001 -- a part of it
         self._whose = {"user": user, "agent": agent}
-        self.name = name
+        self.name = name if isinstance(name, str) else requests.format_name("name", name)
 
     def add(self, role: str, text: str) -> Message:
         """Add a message by "user", "assistant", "system" or "tool", and return it."""
@@ -232,21 +252,26 @@ class Conversation:
     def add_many(self, messages: Sequence[Mapping[str, Any]]) -> list[Message]:
         """Add messages in this order. Each has `role` and `text`, and optionally `metadata` and `created`.
 
-        Up to 200 are added together: if one is refused, all are.
+        Up to 200 messages and 4 MB are added together: if one is refused, all are.
         """
-        most = requests.MOST_AT_ONCE
         added: list[Message] = []
-        for start in range(0, len(messages), most):
-            some = self._ask(requests.say(self.name, self._whose, messages[start : start + most]))
-            added += some
+        for batch in requests.split_messages(messages):
+            added += self._send(requests.say(self.name, self._whose, batch))
         return added
 
     def messages(self, last: int | None = None) -> list[Message]:
         """Return all messages, or the `last` ones, up to 1,000. Empty if the conversation does not exist."""
         if last is not None:
-            return self._ask(requests.messages(self.name, self._whose, last=last))
+            try:
+                return self._send(requests.messages(self.name, self._whose, last=last))
+            except TooLarge:
+                return self.messages()[-last:]
         return self._all(partial(requests.messages_after, self.name, self._whose))
 
     def delete(self) -> None:
         """Erase the conversation. Raises NotFound if there is none."""
-        self._ask(requests.end(self.name, self._whose))
+        self._send(requests.end(self.name, self._whose))
+
+    def delete_message(self, id: Name) -> None:  # noqa: A002
+        """Erase one message by its id. Raises NotFound."""
+        self._send(requests.delete_message(id))

@@ -10,7 +10,7 @@ import os
 import re
 import ssl
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, Protocol
@@ -84,16 +84,16 @@ class FolderTransport:
         self._let_go.atexit = False  # the folder itself is closed when the program ends
 
     def begin(self, request: ClientRequest[Any]) -> Future[HttpAnswer]:
-        """Send a request to the app in this process."""
+        """Run a request's use case in this process."""
         answered: Future[HttpAnswer] = Future()
         answered.set_running_or_notify_cancel()  # a caller that no longer waits cannot call the request back
-        asked = self._held.ask(request.method, request.target, request.headers, request.content)
+        asked = self._held.call(request.operation, request.encoded_arguments, request.key)
 
-        def tell(done: Future[tuple[int, Mapping[str, str], bytes]]) -> None:
+        def tell(done: Future[Any]) -> None:
             if (error := done.exception()) is not None:
                 answered.set_exception(error)
             else:
-                answered.set_result(_answer(*done.result()))
+                answered.set_result(HttpAnswer(*done.result()))
 
         asked.add_done_callback(tell)
         return answered
@@ -113,8 +113,3 @@ class FolderTransport:
     async def aclose(self) -> None:
         """Release the folder on another thread, as closing writes to disk."""
         await asyncio.to_thread(self.close)
-
-
-def _answer(status: int, headers: Mapping[str, str], body: bytes) -> HttpAnswer:
-    after = headers.get("retry-after", "")
-    return HttpAnswer(status, body, float(after) if after.isdigit() else None)

@@ -8,12 +8,9 @@
 
 from __future__ import annotations
 
-import logging
 import re
-import traceback
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from importlib.metadata import PackageNotFoundError, version
 
 from starlette.applications import Starlette
 from starlette.convertors import Convertor, register_url_convertor
@@ -24,8 +21,7 @@ from starlette.responses import HTMLResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from mnemolog.domain.values.errors import Edited, Unavailable
-from mnemolog.gateway import health, openapi
+from mnemolog.gateway import health, openapi, parsing
 from mnemolog.gateway.auth.authentication import AuthScheme, authenticate
 from mnemolog.gateway.call import (
     Call,
@@ -38,22 +34,21 @@ from mnemolog.gateway.mcp.route import MCP
 from mnemolog.gateway.middleware import ROUTE, Branch, NormalizePath
 from mnemolog.gateway.native.audit import AUDIT
 from mnemolog.gateway.native.commands import COMMANDS
-from mnemolog.gateway.native.conversations import CONVERSATIONS
 from mnemolog.gateway.native.erasures import FORGETTING
-from mnemolog.gateway.native.memories import MEMORIES
-from mnemolog.gateway.native.memory_batch import BATCH
 from mnemolog.gateway.native.people import PEOPLE
+from mnemolog.gateway.native.routes import NATIVE
 from mnemolog.gateway.native.signing_keys import GRANTING
+from mnemolog.gateway.near_misses import refuse_near_misses
 from mnemolog.gateway.operations import Handler, Operation
 from mnemolog.gateway.oversight.changes import CHANGES
 from mnemolog.gateway.oversight.overview import OVERVIEW
-from mnemolog.gateway.responses import Problem, answer, error_response, render_error
+from mnemolog.gateway.responses import answer, error_response, render_error
 from mnemolog.gateway.sap.routes import SAP
 from mnemolog.gateway.writes import COMMAND, IDEMPOTENCY, honour_positions, write_headers
 from mnemolog.service.context import Context, Principal
-from mnemolog.service.errors import Failure, ServiceError
+from mnemolog.service.rpc import explain_error
+from mnemolog.version import read_version
 
-logger = logging.getLogger("mnemolog.gateway")
 _NAMED = re.compile("{(name|user)}")
 
 
@@ -74,13 +69,10 @@ class _Name(Convertor[str]):
 register_url_convertor("name", _Name())
 Enters = Callable[[Gateway, Request, AuthScheme], Awaitable[Principal]]
 """Returns who sends a request. Raises Problem if the credentials are missing or invalid."""
-_AWAY = "what answers this is away, being rebuilt or behind; try again shortly"
-_EDITED = "a part of this was edited in the database, past the server, and is not shown; /health/ready says what to do"
 _CREDENTIALS = ("client/", "token/")
 """How the actors begin whose last use is kept: users of an OIDC issuer are not watched."""
 _ANSWERED = "mnemolog.answered"
 """The key in a request's scope that is set when its response begins."""
-_BROKEN = "something went wrong on the server; its log names the place"
 
 
 def create_app(gateway: Gateway) -> Starlette:
@@ -110,8 +102,7 @@ class _App(Starlette):
             except Exception as error:
                 if scope["type"] != "http" or _ANSWERED in scope:  # too late for another response: end the connection
                     raise
-                _log(scope["method"], error)
-                await error_response(500, _BROKEN, scope["path"])(scope, receive, send)
+                await render_error(explain_error(error, scope["method"]), scope["path"], {})(scope, receive, send)
 
         return handled
 
@@ -143,9 +134,7 @@ def operations() -> tuple[Operation, ...]:
         )
 
     table = (
-        *BATCH,
-        *MEMORIES,
-        *CONVERSATIONS,
+        *NATIVE,
         *SAP,
         *DATAROBOT,
         *AUDIT,
@@ -168,14 +157,14 @@ def operations() -> tuple[Operation, ...]:
         opened("/openapi.json", "app_show_document", show_document, "This document"),
         opened("/docs", "app_show_page", show_page, "This document as a page"),
     )
-    described.update(openapi.document(table, _version()))
+    described.update(openapi.document(table, read_version()))
     return table
 
 
 def _console(gateway: Gateway) -> list[Route]:
     """Return the console's files and the API routes that it calls, which have the same handlers and rights."""
     door = ConsoleAuth(gateway)
-    asked = (*MEMORIES, *CONVERSATIONS, *SAP, *AUDIT, *CHANGES, *OVERVIEW, *FORGETTING, *PEOPLE)
+    asked = (*NATIVE, *SAP, *AUDIT, *CHANGES, *OVERVIEW, *FORGETTING, *PEOPLE)
     mounted = [replace(one, path=API + one.path) for one in asked if one.entrance != "open"]
     headers = {**files.HEADERS, "cache-control": "no-store"}
     return [*files.routes(), *_routes(gateway, [*door.operations(), *mounted], door.enters, headers)]
@@ -226,6 +215,8 @@ class _Endpoint:
                     gateway.ports.recorder.came(principal.tenant, principal.actor)
                 gateway.limits.count(principal.tenant, gateway.ports.clock())
                 principal.require_right(*operation.rights)
+                if request.scope["query_string"]:
+                    refuse_near_misses(operation, parsing.query(request))
             context = Context(principal, request.headers.get(IDEMPOTENCY), request.headers.get("traceparent", ""), 0)
             call = Call(gateway, request, context, headers)
             if operation.effect == "read":
@@ -234,26 +225,11 @@ class _Endpoint:
                 response = await operation.handle(call)
             finally:
                 headers.update(write_headers(context))
-        except ServiceError as problem:
+        except Exception as error:  # noqa: BLE001 - an SDK gets JSON in any case
+            problem = explain_error(error, f"{request.method} {operation.path}", headers.get(COMMAND))
             return render_error(problem, path, headers)
-        except Unavailable as error:
-            logger.warning("%s %s cannot be answered now: %s", request.method, operation.path, error)
-            return render_error(_away(headers, _EDITED if isinstance(error, Edited) else _AWAY), path, headers)
-        except Exception as error:  # noqa: BLE001 - the last resort, so that an SDK gets JSON
-            _log(request.method, error)
-            return render_error(Problem(Failure.BROKEN, _BROKEN), path, headers)
         response.headers.update(headers)
         return response
-
-
-def _away(headers: Mapping[str, str], why: str) -> ServiceError:
-    """Return the problem for reads that are unavailable, or, after a write, for a write that cannot be shown yet."""
-    if COMMAND not in headers:
-        return Problem(Failure.AWAY, why)
-    detail = (
-        f"command {headers[COMMAND]} was accepted, but reads cannot show it now; do not repeat it, read again shortly"
-    )
-    return Problem(Failure.LATE, detail)
 
 
 def _by_framework(path: str, error: HTTPException) -> Response:
@@ -262,16 +238,3 @@ def _by_framework(path: str, error: HTTPException) -> Response:
     return error_response(
         error.status_code, said.get(error.status_code, "the request cannot be served"), path, headers=error.headers
     )
-
-
-def _log(method: str, error: Exception) -> None:
-    """Log the type and place of an error. Its message may contain a caller's text, so it is left out."""
-    place = "".join(traceback.format_tb(error.__traceback__))
-    logger.error("%s in %s:\n%s", type(error).__name__, method, place)
-
-
-def _version() -> str:
-    try:
-        return version("mnemolog")
-    except PackageNotFoundError:
-        return "0"

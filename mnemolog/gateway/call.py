@@ -25,7 +25,7 @@ from mnemolog.gateway.auth.oidc import Issuer
 from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.gateway.auth.refusals import Refusals
 from mnemolog.service.context import Context, Principal
-from mnemolog.service.errors import missing
+from mnemolog.service.ownership import require_owner
 from mnemolog.service.ports import Ports
 from mnemolog.service.services import Services
 
@@ -130,11 +130,7 @@ class Call:
 
     async def check_change(self, kind: ThingKind, identifier: str) -> None:
         """Raise Problem if the caller may not see what it wants to change. Programs see everything."""
-        if self.principal.user is not None:
-            user = await self.ports.queries.user_of(self.principal.tenant, kind, identifier)
-            if user is None:
-                raise missing(kind)
-            self.principal.require_access(user, kind)
+        await require_owner(self.ports, self.context, kind, identifier)
 
     def record_usage(self, action: Action, found: int, **scope: str | None) -> None:
         """Add this call to the usage log; see `Ports.record_usage`."""

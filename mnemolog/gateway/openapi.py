@@ -11,13 +11,15 @@ from collections.abc import Sequence
 from html import escape
 from typing import Any
 
-from mnemolog.gateway.openapi_schemas import RESOURCES
+from pydantic import BaseModel
+
+from mnemolog.gateway.model_schemas import COMPONENTS, describe_result, replace_refs
+from mnemolog.gateway.openapi_schemas import EXAMPLES, RESOURCES
 from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.oversight.schemas import OVERSIGHT
 from mnemolog.gateway.responses import PROBLEM, speaks_datarobot, speaks_native
 
 _TEXT = {"type": "string"}
-_REF = "#/components/schemas/"
 _STEP = re.compile(r"{(\w+)}")
 _READ = Parameter("Mnemolog-Position", "wait until reads show this position of an earlier write", _TEXT, "header")
 _WRITE = Parameter("Idempotency-Key", "makes a repeat of this write safe for 24 hours", _TEXT, "header")
@@ -49,7 +51,7 @@ def document(operations: Sequence[Operation], version: str) -> dict[str, Any]:
     schemas: dict[str, Any] = {**RESOURCES, **OVERSIGHT}
     paths: dict[str, dict[str, Any]] = {}
     for operation in operations:
-        paths.setdefault(operation.path, {})[operation.method.lower()] = _described(operation, schemas)
+        paths.setdefault(operation.path, {})[operation.method.lower()] = _describe_operation(operation, schemas)
     security = {
         "client": {
             "type": "oauth2",
@@ -81,7 +83,7 @@ def page(described: dict[str, Any]) -> str:
     )
 
 
-def _described(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
+def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
     given = [*operation.parameters]
     given += {"read": [_READ], "write": [_WRITE], "none": []}[operation.effect]
     steps = _STEP.findall(operation.path)
@@ -92,7 +94,7 @@ def _described(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
         "tags": [operation.tag],
         "summary": operation.summary,
         "parameters": parameters,
-        "responses": _responses(operation),
+        "responses": _responses(operation, schemas),
     }
     if operation.entrance != "open":
         found["security"] = [{way: []} for way in ("client", "token")]
@@ -101,13 +103,13 @@ def _described(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
         content = {}
         for media, (schema, example) in operation.media.items():
             body = dict(schema)
-            schemas |= _lifted(body.pop("$defs", {}))
-            content[media] = {"schema": _lifted(body), "example": example}
+            schemas |= _lift_refs(body.pop("$defs", {}))
+            content[media] = {"schema": _lift_refs(body), "example": example}
         found["requestBody"] = {"content": content}
     elif operation.body is not None:
         body = dict(operation.body)
-        schemas |= _lifted(body.pop("$defs", {}))
-        content = {"schema": _lifted(body), "example": operation.example}
+        schemas |= _lift_refs(body.pop("$defs", {}))
+        content = {"schema": _lift_refs(body), "example": operation.example}
         found["requestBody"] = {"content": {"application/json": content}}
     elif operation.example is not None:
         form = {"schema": {"type": "object"}, "example": operation.example}
@@ -115,10 +117,22 @@ def _described(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
     return found
 
 
-def _responses(operation: Operation) -> dict[str, Any]:
+def _add_result(model: type[BaseModel], schemas: dict[str, Any]) -> str:
+    """Add the schemas of a result to the components, and return its name."""
+    name, components = describe_result(model)
+    for title, schema in components.items():
+        described = schema | ({"examples": [EXAMPLES[title]]} if title in EXAMPLES else {})
+        if schemas.setdefault(title, described) != described:
+            message = f"two schemas are named {title}; give one of the models another title"
+            raise ValueError(message)
+    return name
+
+
+def _responses(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
     good: dict[str, Any] = {"description": _MEANING[operation.status]}
     if operation.answer is not None:
-        good["content"] = {"application/json": {"schema": {"$ref": _REF + operation.answer}}}
+        name = operation.answer if isinstance(operation.answer, str) else _add_result(operation.answer, schemas)
+        good["content"] = {"application/json": {"schema": {"$ref": COMPONENTS + name}}}
     if operation.effect == "write":
         good["headers"] = _SENT
     api = speaks_datarobot(operation.path)
@@ -137,7 +151,7 @@ def _responses(operation: Operation) -> dict[str, Any]:
             *({400} if operation.effect == "read" and not api else ()),
         }
     native = speaks_native(operation.path)
-    error = {"schema": {"$ref": _REF + ("Detail" if api else "Problem" if native else "Error")}}
+    error = {"schema": {"$ref": COMPONENTS + ("Detail" if api else "Problem" if native else "Error")}}
     bad = {
         str(status): {"description": _MEANING[status], "content": {PROBLEM if native else "application/json": error}}
         for status in sorted(statuses)
@@ -146,16 +160,9 @@ def _responses(operation: Operation) -> dict[str, Any]:
     return {str(operation.status): good, **more, **bad}
 
 
-def _lifted(schema: Any) -> Any:
+def _lift_refs(schema: Any) -> Any:
     """Return a schema whose references point to the document's components."""
-    if isinstance(schema, list):
-        return [_lifted(item) for item in schema]
-    if not isinstance(schema, dict):
-        return schema
-    return {
-        key: value.replace("#/$defs/", _REF) if key == "$ref" and isinstance(value, str) else _lifted(value)
-        for key, value in schema.items()
-    }
+    return replace_refs(schema, lambda ref: {"$ref": ref.replace("#/$defs/", COMPONENTS)})
 
 
 def _section(path: str, method: str, operation: dict[str, Any]) -> str:

@@ -16,8 +16,15 @@ _OBJECT = {"type": "object"}
 _AT = "2026-11-18T12:26:40.123000Z"
 
 
-def _resource(example: Mapping[str, Any], **fields: Mapping[str, Any]) -> dict[str, Any]:
-    return {"type": "object", "properties": fields, "required": list(fields), "examples": [example]}
+def _resource(
+    example: Mapping[str, Any], optional: Mapping[str, Any] | None = None, **fields: Mapping[str, Any]
+) -> dict[str, Any]:
+    return {
+        "type": "object",
+        "properties": {**fields, **(optional or {})},
+        "required": list(fields),
+        "examples": [example],
+    }
 
 
 def _ref(name: str) -> dict[str, Any]:
@@ -87,68 +94,32 @@ _KNOWN = {
     "updated": _AT,
     "version": 1,
 }
-_KNOWN_FIELDS: dict[str, Any] = {
-    **dict.fromkeys(("id", "text", "user", "agent"), _TEXT),
-    "key": _MAYBE,
-    "metadata": _OBJECT,
-    "created": _TIME,
-    "updated": _TIME,
-    "version": _NUMBER,
+
+EXAMPLES: Mapping[str, Mapping[str, Any]] = {
+    "Entry": _KNOWN,
+    "Hit": {**_KNOWN, "score": 0.61, "similarity": 0.61},
+    "Past": {
+        "version": 1,
+        "time": _AT,
+        "actor": "token/t-1",
+        "text": "Ann prefers dark mode.",
+        "changes": [{"field": "text", "after": "Ann prefers dark mode."}],
+    },
+    "Conversation": {
+        "name": "order 17",
+        "user": "ann",
+        "agent": "assistant",
+        "messages": 2,
+        "created": _AT,
+        "updated": _AT,
+    },
+    "Utterance": {"id": _ID, "role": "user", "text": "Where is my order?", "metadata": {}, "created": _AT, "number": 0},
+    "People": {"items": [{"user": "ada", "memories": 12, "messages": 40, "spaces": 1, "sessions": 3}], "next": None},
+    "PersonErased": {"id": _ID, "erased": {"agents": 1, "spaces": 1, "sessions": 1, "events": 0, "credentials": 1}},
 }
-_SCORES: dict[str, Any] = {"score": {"type": "number"}, "similarity": {"type": ["number", "null"]}}
-
-
-def _cursored(name: str, **more: Mapping[str, Any]) -> dict[str, Any]:
-    return {"type": "object", "properties": {"items": _list(_ref(name)), **more}, "required": ["items", *more]}
-
+"""Examples for the schemas that are made from the models of `mnemolog.service`."""
 
 RESOURCES: Mapping[str, dict[str, Any]] = {
-    "Entry": _resource(_KNOWN, **_KNOWN_FIELDS),
-    "Entries": _cursored("Entry", next=_MAYBE),
-    "Added": {
-        "type": "object",
-        "properties": {
-            "items": _list({"anyOf": [_ref("Entry"), {"type": "null"}]}),
-            "problems": _list(_ref("Problem")),
-        },
-        "required": ["items", "problems"],
-    },
-    "Hit": _resource({**_KNOWN, "score": 0.61, "similarity": 0.61}, **_KNOWN_FIELDS, **_SCORES),
-    "Hits": _cursored("Hit", missing=_NUMBER),
-    "Past": _resource(
-        {
-            "version": 1,
-            "time": _AT,
-            "actor": "token/t-1",
-            "text": "Ann prefers dark mode.",
-            "changes": [{"field": "text", "after": "Ann prefers dark mode."}],
-        },
-        version=_NUMBER,
-        time={"type": ["string", "null"]},
-        actor=_MAYBE,
-        text=_TEXT,
-        changes={"type": "array", "items": _OBJECT},
-    ),
-    "Versions": _cursored("Past"),
-    "Conversation": _resource(
-        {"name": "order 17", "user": "ann", "agent": "assistant", "messages": 2, "created": _AT, "updated": _AT},
-        **dict.fromkeys(("name", "user", "agent"), _TEXT),
-        messages=_NUMBER,
-        created=_TIME,
-        updated=_TIME,
-    ),
-    "Conversations": _cursored("Conversation", next=_MAYBE),
-    "Said": _cursored("Utterance"),
-    "Talk": _cursored("Utterance", next=_MAYBE),
-    "Utterance": _resource(
-        {"id": _ID, "role": "user", "text": "Where is my order?", "metadata": {}, "created": _AT, "number": 0},
-        id=_TEXT,
-        role={"enum": ["user", "assistant", "system", "tool"]},
-        text=_TEXT,
-        metadata=_OBJECT,
-        created=_TIME,
-        number=_NUMBER,
-    ),
     "Problem": _resource(
         {
             "type": "about:blank",
@@ -162,6 +133,7 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         title=_TEXT,
         status=_NUMBER,
         detail=_TEXT,
+        optional={"reason": _TEXT, "existing": _TEXT},
     ),
     "Memory": _resource(_MEMORY, **_KEPT),
     "Memories": _value("Memory"),
@@ -215,14 +187,6 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         asOf=_TIME,
     ),
     "Erasure": _resource({"kind": "owner", "id": _ID}, kind=_TEXT, id=_TEXT),
-    "People": _resource(
-        {
-            "items": [{"user": "ada", "memories": 12, "messages": 40, "spaces": 1, "sessions": 3}],
-            "next": None,
-        },
-        items=_ROWS,
-        next=_MAYBE,
-    ),
     "Held": _resource(
         {"user": "ada", "hold": {"reason": "case 2026-17", "created": _AT}}, user=_TEXT, hold={"type": "object"}
     ),
@@ -259,11 +223,6 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         spaces=_ROWS,
         sessions=_ROWS,
         credentials=_ROWS,
-    ),
-    "PersonErased": _resource(
-        {"id": _ID, "erased": {"agents": 1, "spaces": 1, "sessions": 1, "events": 0, "credentials": 1}},
-        id=_TEXT,
-        erased=_OBJECT,
     ),
     "Grant": _resource({"grant": "{…}", "ends": "2026-11-26T09:30:00.000000Z"}, grant=_TEXT, ends=_TEXT),
     "Token": _resource(

@@ -11,14 +11,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from http import HTTPStatus
 from typing import Any
 
 from starlette.responses import Response
 
+from mnemolog.api import ROUTES
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.outcomes import Reason
-from mnemolog.service.errors import Failure, FieldError, ServiceError
+from mnemolog.service.errors import STATUS, Failure, FieldError, ServiceError, make_problem
 
 JSON = "application/json"
 
@@ -34,36 +34,16 @@ def nothing() -> Response:
 
 
 _API = "/api/v2"
-_NATIVE = frozenset({"memories", "conversations", "people", "mcp"})
+_NATIVE = frozenset({"mcp", *(route.path.split("/")[1] for route in ROUTES.values())})
 """The first parts of the native paths, and of the MCP route."""
 PROBLEM = "application/problem+json"
 
 
-STATUS: Mapping[Reason | Failure, tuple[int, int]] = {
-    Reason.NOT_FOUND: (404, 404),
-    Reason.KEY_TAKEN: (409, 409),
-    Reason.VERSION_MISMATCH: (409, 409),
-    Reason.STALE_EVENT: (422, 422),
-    Reason.STRATEGY_EXECUTED: (409, 409),
-    Reason.NOT_PARTICIPANT: (400, 400),
-    Reason.NOT_HIDDEN: (409, 409),
-    Reason.NOT_DUE: (409, 409),
-    Reason.HELD: (409, 409),
-    Reason.INVALID: (400, 422),
-    Reason.TOO_LARGE: (400, 422),
-    Reason.KEY_REUSED: (422, 422),
-    Reason.MISROUTED: (500, 500),
-    Reason.MALFORMED: (400, 422),
-    Reason.UNSIGNED: (500, 500),
-    Failure.UNAUTHENTICATED: (401, 401),
-    Failure.FORBIDDEN: (403, 403),
-    Failure.LATE: (504, 500),
-    Failure.AWAY: (503, 500),
-    Failure.BROKEN: (500, 500),
-    Failure.MEDIA_TYPE: (415, 415),
-    Failure.TOO_MANY: (429, 429),
+_DATAROBOT_STATUS: Mapping[Reason | Failure, int] = {
+    **STATUS,
+    **dict.fromkeys((Reason.INVALID, Reason.TOO_LARGE, Reason.MALFORMED), 422),
+    **dict.fromkeys((Failure.LATE, Failure.AWAY), 500),
 }
-"""Status for each reason: on `/v1`, and on `/api/v2`."""
 
 
 class Problem(ServiceError):
@@ -84,7 +64,7 @@ class Problem(ServiceError):
 
 def status_of(problem: ServiceError, path: str) -> int:
     """Return the HTTP status of a problem on this path."""
-    return STATUS[problem.reason][speaks_datarobot(path)]
+    return (_DATAROBOT_STATUS if speaks_datarobot(path) else STATUS)[problem.reason]
 
 
 def speaks_datarobot(path: str) -> bool:
@@ -99,7 +79,7 @@ def speaks_native(path: str) -> bool:
 
 def render_error(problem: ServiceError, path: str, headers: Mapping[str, str]) -> Response:
     """Return a problem as a response in the form that the path's clients expect."""
-    extra = _native(problem) if speaks_native(path) else {}
+    extra: Mapping[str, Any] = problem.to_problem() if speaks_native(path) else {}
     if isinstance(problem, Problem):
         headers, extra = {**headers, **problem.headers}, {**problem.extra, **extra}
     if problem.retry_after is not None:
@@ -107,20 +87,6 @@ def render_error(problem: ServiceError, path: str, headers: Mapping[str, str]) -
     return error_response(
         status_of(problem, path), problem.detail, path, headers=headers, entries=problem.fields, extra=extra
     )
-
-
-def _native(problem: ServiceError) -> dict[str, Any]:
-    """Return extra fields for programs: the reason, and the id of the thing that causes a conflict."""
-    return {"reason": problem.reason, **({"existing": problem.existing} if problem.existing else {})}
-
-
-def described(problem: ServiceError, path: str) -> dict[str, Any]:
-    """Return a problem as JSON (RFC 9457), for a response about several things."""
-    return {**_problem(status_of(problem, path), problem.detail), **_native(problem)}
-
-
-def _problem(status: int, detail: str) -> dict[str, Any]:
-    return {"type": "about:blank", "title": HTTPStatus(status).phrase, "status": status, "detail": detail}
 
 
 def error_response(
@@ -134,7 +100,7 @@ def error_response(
 ) -> Response:
     """Return an error response in the form that the path's clients expect."""
     if speaks_native(path):
-        body = {**_problem(status, detail), **(extra or {})}
+        body = {**make_problem(status, detail), **(extra or {})}
         return Response(canonical_json.dumps(body), status, headers, media_type=PROBLEM)
     if speaks_datarobot(path):
         return answer({"detail": list(entries) or detail, **(extra or {})}, status, headers)

@@ -90,6 +90,8 @@ class Context:
     """Set by the bus: the first command of this call, also if that is refused."""
     positions: dict[int, Position] = field(default_factory=dict)
     """Set by the bus: for each slot, the position from which reads show this call's writes."""
+    replaced: bool = False
+    """Set by a use case that may add or replace something."""
 
     @property
     def tenant(self) -> str:

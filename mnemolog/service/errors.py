@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
-from typing import TypedDict
+from http import HTTPStatus
+from typing import NotRequired
 
 from pydantic import ValidationError
+from typing_extensions import TypedDict  # pydantic takes no other before Python 3.12
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.outcomes import Reason, Rejected
@@ -25,6 +28,44 @@ class Failure(StrEnum):
     BROKEN = "broken"
     MEDIA_TYPE = "media-type"
     TOO_MANY = "too-many"
+
+
+STATUS: Mapping[Reason | Failure, int] = {
+    Reason.NOT_FOUND: 404,
+    Reason.KEY_TAKEN: 409,
+    Reason.VERSION_MISMATCH: 409,
+    Reason.STALE_EVENT: 422,
+    Reason.STRATEGY_EXECUTED: 409,
+    Reason.NOT_PARTICIPANT: 400,
+    Reason.NOT_HIDDEN: 409,
+    Reason.NOT_DUE: 409,
+    Reason.HELD: 409,
+    Reason.INVALID: 400,
+    Reason.TOO_LARGE: 400,
+    Reason.KEY_REUSED: 422,
+    Reason.MISROUTED: 500,
+    Reason.MALFORMED: 400,
+    Reason.UNSIGNED: 500,
+    Failure.UNAUTHENTICATED: 401,
+    Failure.FORBIDDEN: 403,
+    Failure.LATE: 504,
+    Failure.AWAY: 503,
+    Failure.BROKEN: 500,
+    Failure.MEDIA_TYPE: 415,
+    Failure.TOO_MANY: 429,
+}
+"""The status of each reason in a problem, by which clients choose their exception."""
+
+
+class ProblemDetails(TypedDict):
+    """A refusal as JSON (RFC 9457). `existing` is the id of what causes a conflict."""
+
+    type: str
+    title: str
+    status: int
+    detail: str
+    reason: NotRequired[str]
+    existing: NotRequired[str]
 
 
 class FieldError(TypedDict):
@@ -57,6 +98,19 @@ class ServiceError(MnemologError):
         self.retry_after = retry_after
         super().__init__(self.detail)
 
+    def to_problem(self) -> ProblemDetails:
+        """Return the error as JSON."""
+        problem = make_problem(STATUS[self.reason], self.detail)
+        problem["reason"] = self.reason.value
+        if self.existing:
+            problem["existing"] = self.existing
+        return problem
+
+
+def make_problem(status: int, detail: str) -> ProblemDetails:
+    """Return a problem without a reason."""
+    return {"type": "about:blank", "title": HTTPStatus(status).phrase, "status": status, "detail": detail}
+
 
 def invalid(detail: str, *loc: str | int, kind: str = "value_error") -> ServiceError:
     """Return the error for one mistake; `loc` is that of `FieldError`."""
@@ -85,6 +139,8 @@ def field_errors(error: ValidationError, at: Sequence[str | int], names: Mapping
         first, *rest = one["loc"] or ("",)
         loc = [*at, *([names.get(str(first), first)] if first != "" else []), *rest]
         message = one["msg"].removeprefix("Value error, ")
+        if not one["loc"]:  # a rule about several fields names them in its text
+            message = re.sub(r"\w+", lambda word: names.get(word[0], word[0]), message)
         fields.append(FieldError(type=one["type"], loc=_shorten_steps(loc), msg=message))
     return fields
 

@@ -2,27 +2,35 @@
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Mapping
 from typing import Annotated, Any, TypeVar, get_args
 
-from pydantic import BaseModel, ConfigDict, Field, ValidationError
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError
 
+from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.outcomes import Reason
-from mnemolog.service.errors import ServiceError, field_errors
+from mnemolog.domain.values.schema import Json, Name
+from mnemolog.service.errors import ServiceError, field_errors, invalid_argument
+from mnemolog.service.spelling import describe_unknown
 
 DEFAULT_AGENT = "assistant"
 Timestamp = Annotated[str, Field(json_schema_extra={"format": "date-time"})]
 """A time in a result, as `domain.values.times.to_text` writes it."""
-_SYNONYMS = {
-    "user": ("user_id", "userid", "invoker", "invokerid", "invoker_id"),
-    "agent": ("agent_id", "agentid"),
-    "text": ("content", "memory"),
-    "limit": ("top", "top_k", "k", "page_size"),
-    "where": ("filter", "filters"),
-    "after": ("cursor", "next", "offset", "page"),
-}
-"""What other memory services call our fields."""
+MAX_DEPTH = canonical_json.NESTING_LIMIT // 2
+"""Well below the log's limit, because a command or fact puts a caller's JSON some levels deeper."""
+_STORED_NAMES = {"text": "content"}
+
+
+def _number_to_text(value: object) -> object:
+    return str(value) if type(value) is int else value
+
+
+Identifier = Annotated[Name, BeforeValidator(_number_to_text, json_schema_input_type=Name | int)]
+"""A name that the caller chooses. Many programs number their people and chats, so 42 is "42"."""
+User = Annotated[Identifier | None, Field(description="the person; a person's own credential may leave it out")]
+Agent = Annotated[Identifier, Field(description="the agent")]
+AnyAgent = Annotated[Identifier | None, Field(description="the agent; without it, all")]
+Text = Annotated[str, Field(min_length=1)]
 
 
 class RequestModel(BaseModel):
@@ -32,9 +40,9 @@ class RequestModel(BaseModel):
 
 
 class ResultModel(BaseModel):
-    """The result of a use case. All its fields are sent, also those with defaults."""
+    """The result of a use case. A field with a default is optional in its schema."""
 
-    model_config = ConfigDict(frozen=True, json_schema_serialization_defaults_required=True, defer_build=True)
+    model_config = ConfigDict(frozen=True, defer_build=True)
 
 
 R = TypeVar("R", bound=BaseModel)
@@ -49,19 +57,48 @@ def parse_request(model: type[R], arguments: Mapping[str, Any]) -> R:
     for field in fields:
         if field["type"] == "extra_forbidden":
             *path, name = field["loc"][1:]
-            field["msg"] = describe_unknown_field(str(name), _field_names(model, path))
+            field["msg"] = describe_unknown("field", str(name), _field_names(model, path))
         elif field["type"] == "model_type":  # pydantic would name our class
             field["msg"] = "must be a JSON object"
     fields.sort(key=lambda field: field["type"] != "extra_forbidden")  # it often explains the others
     raise ServiceError(Reason.INVALID, fields=fields)
 
 
-def describe_unknown_field(name: str, known: list[str]) -> str:
-    """Return the message for a field that does not exist, with the one that was probably meant."""
-    meant = [field for field in known if name.lower() in _SYNONYMS.get(field, ())]
-    meant = meant or difflib.get_close_matches(name.lower(), known, n=1)
-    hint = f" (did you mean `{meant[0]}`?)" if meant else ""
-    return f"there is no such field; there are {', '.join(known) or 'none'}{hint}"
+def parse_json_object(raw: bytes) -> Json:
+    """Return a caller's JSON object, `{}` for no text. Raises ServiceError."""
+    if not raw.strip():
+        return {}
+    try:
+        value, depth = canonical_json.measured(raw)
+    except ValueError as error:
+        detail = f"the body is not valid JSON: {str(error)[:200]}"
+        raise invalid_argument(detail, kind="json_invalid") from None
+    if not isinstance(value, dict):
+        detail = "the body must be a JSON object"
+        raise invalid_argument(detail, kind="dict_type")
+    if depth > MAX_DEPTH:
+        detail = f"the JSON is nested deeper than {MAX_DEPTH} levels"
+        raise invalid_argument(detail, kind="json_invalid")
+    return value
+
+
+def make_part(model: type[R], request: RequestModel, **more: Any) -> R:
+    """Return a command's part or target from the request's fields of the same names, and `more`.
+
+    A field that the caller left out stays out: facts keep only what was sent.
+    """
+    given = {_STORED_NAMES.get(name, name): getattr(request, name) for name in request.model_fields_set}
+    return model(**{name: given[name] for name in model.model_fields if name in given} | more)
+
+
+def parse_metadata(text: str | None) -> Json:
+    """Return the metadata in a row of the views; empty if there is none."""
+    return (canonical_json.reread(text) if text is not None else None) or {}
+
+
+def dump_result(result: BaseModel | None) -> bytes:
+    """Return a result as JSON; no bytes for None."""
+    return b"" if result is None else result.__pydantic_serializer__.to_json(result, by_alias=True)
 
 
 def _field_names(annotation: Any, path: list[str | int]) -> list[str]:

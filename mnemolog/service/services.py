@@ -10,8 +10,11 @@ from pydantic import BaseModel
 
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.service.context import Context
+from mnemolog.service.conversations import Conversations
 from mnemolog.service.errors import ServiceError
+from mnemolog.service.memories import Memories
 from mnemolog.service.models import parse_request
+from mnemolog.service.people import People
 from mnemolog.service.ports import Ports
 from mnemolog.service.use_case import Signature, read_signature
 
@@ -19,10 +22,15 @@ from mnemolog.service.use_case import Signature, read_signature
 class Services:
     """The groups of use cases. Each is annotated here, so that routes can be described without an instance."""
 
-    ports: Ports
+    memories: Memories
+    conversations: Conversations
+    people: People
 
     def __init__(self, ports: Ports) -> None:
         self.ports = ports
+        self.memories = Memories(ports)
+        self.conversations = Conversations(ports)
+        self.people = People(ports)
 
     async def call(self, ctx: Context, operation: str, arguments: Mapping[str, Any]) -> BaseModel | None:
         """Run a use case by its name, with arguments as JSON has them. Raises ServiceError, Unavailable."""

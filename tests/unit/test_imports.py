@@ -30,11 +30,26 @@ BESIDE = {"producers", "projections", "workers"}
 # Which modules of ours a package may name, itself included. `mnemolog` is its own `__init__`.
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "mnemolog": ("mnemolog.client", "mnemolog.producers"),
-    "mnemolog.client": ("mnemolog.domain", "mnemolog.http_client", "mnemolog.client", "mnemolog.runtime"),
+    "mnemolog.api": (),
+    "mnemolog.version": (),
+    "mnemolog.client": (
+        "mnemolog.api",
+        "mnemolog.domain",
+        "mnemolog.http_client",
+        "mnemolog.client",
+        "mnemolog.runtime",
+    ),
     "mnemolog.integrations": ("mnemolog.client", "mnemolog.integrations"),
     "mnemolog.domain": ("mnemolog.domain",),
     "mnemolog.http_client": (),
-    "mnemolog.gateway": ("mnemolog.domain", "mnemolog.gateway", "mnemolog.service"),
+    "mnemolog.gateway": (
+        "mnemolog.api",
+        "mnemolog.version",
+        "mnemolog.client.requests",
+        "mnemolog.domain",
+        "mnemolog.gateway",
+        "mnemolog.service",
+    ),
     "mnemolog.service": ("mnemolog.domain", "mnemolog.service", "mnemolog.projections", "mnemolog.audit"),
     "mnemolog.cli": ("mnemolog",),
     "mnemolog.audit": ("mnemolog.domain", "mnemolog.audit"),

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
 from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.ports.search import FoundMemory
 from mnemolog.domain.ports.storage import Checkpoint, Scope
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.schema import Json
@@ -144,6 +145,10 @@ class Audits(Protocol):
         self, scope: Scope, query: str, threshold: float, top: int, as_of: str, told: OnProgress = silent
     ) -> Json:
         """Rank a scope's memories as they were then, by exact search. Also return the `model` and what was `erased`."""
+        ...
+
+    async def find(self, scope: Scope, query: str, threshold: float, top: int, as_of: str) -> Sequence[FoundMemory]:
+        """Search like `search`, and return the rows as the views had them."""
         ...
 
     async def earlier(self, tenant: str, ids: Collection[str]) -> Earlier:

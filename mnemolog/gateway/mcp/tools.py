@@ -1,25 +1,29 @@
-"""The six MCP tools for agents. They send requests to the native routes.
+"""The six MCP tools for agents.
 
-1. The user and the agent are set by the connection (`Asker`), never by an argument. So a text that a model has read
+1. The user and the agent are set by the `Connection`, never by an argument. So a text that a model has read
    cannot make it reach another person's memories.
 2. The ids of other people's or agents' memories are treated as unknown.
-3. A refusal is returned as a result that the model can read, in the words of the native route.
+3. A refusal is returned as a result that the model can read.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
-from importlib.metadata import PackageNotFoundError, version
-from typing import Annotated, Any, Protocol
+from typing import Annotated, Any, Protocol, TypeVar
 
 from mcp.server.mcpserver import Context, MCPServer
 from mcp.server.mcpserver.exceptions import ToolError
 from mcp_types import ToolAnnotations
 from pydantic import BaseModel, Field
+
+from mnemolog.client import requests
+from mnemolog.client.requests import ClientRequest
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.version import read_version
 
 _INSTRUCTIONS = """\
 This is your memory of the person you work for; it outlives this conversation.
@@ -28,50 +32,46 @@ Add what will still matter next time, one fact a memory, and update what has cha
 _READS = ToolAnnotations(read_only_hint=True, destructive_hint=False, idempotent_hint=True, open_world_hint=False)
 _ADDS = ToolAnnotations(read_only_hint=False, destructive_hint=False, idempotent_hint=False, open_world_hint=False)
 _CHANGES = ToolAnnotations(read_only_hint=False, destructive_hint=True, idempotent_hint=True, open_world_hint=False)
-_ONE = "/memories/{id}"
+T = TypeVar("T")
 
 
-class Ask(Protocol):
-    """Sends a request to the native routes."""
+class MemoryCalls(Protocol):
+    """Runs the typed calls of `client.requests`: an `AsyncMemory`, or the services of this server."""
 
-    async def __call__(
-        self,
-        method: str,
-        path: str,
-        body: Mapping[str, Any] | None = None,
-        *,
-        id: str = "",  # noqa: A002 -- what the path calls it
-        query: Mapping[str, Any] | None = None,
-    ) -> Any:
-        """Return the JSON of the response, or None if it has no body. `path` is the template of a route.
-
-        Raises ToolError with the reason if the request is refused.
-        """
+    async def send(self, request: ClientRequest[T]) -> T:
+        """Return the result. Raises MnemologError."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
-class Asker:
+class Connection:
     """The connected caller: whose memories (None: the credential's own user), and which agent's."""
 
-    ask: Ask
+    memory: MemoryCalls
     user: str | None
     agent: str
 
     @property
-    def whose(self) -> dict[str, str]:
-        """The fields that name the owner in each request."""
-        return {"agent": self.agent, **({"user": self.user} if self.user is not None else {})}
+    def owner(self) -> dict[str, Any]:
+        """The arguments that name the owner in each call."""
+        return {"agent": self.agent, "user": self.user}
 
-    async def check(self, identifier: str) -> None:
+    async def send(self, request: ClientRequest[T]) -> T:
+        """Return the result of a call. Raises ToolError."""
+        try:
+            return await self.memory.send(request)
+        except MnemologError as error:
+            raise ToolError(str(error)) from None
+
+    async def require_own(self, identifier: str) -> None:
         """Raise ToolError if a memory does not belong to this caller."""
-        found = await self.ask("GET", _ONE, id=identifier)
-        if any(found[name] != value for name, value in self.whose.items()):
+        entry = await self.send(requests.get(identifier))
+        if entry.agent != self.agent or self.user not in {None, entry.user}:
             message = "there is no memory with this id"
             raise ToolError(message)
 
 
-class KeptMemory(BaseModel):
+class KeptMemory(BaseModel, from_attributes=True):
     """A memory."""
 
     id: str
@@ -106,7 +106,7 @@ class Deleted(BaseModel):
     deleted: str
 
 
-class MemoryVersion(BaseModel):
+class MemoryVersion(BaseModel, from_attributes=True):
     """The text of a memory at one version, its time, and the credential that wrote it."""
 
     version: int
@@ -128,19 +128,18 @@ Id = Annotated[str, Field(min_length=1, description="A memory's id")]
 Limit = Annotated[int, Field(ge=1, le=50)]
 
 
-def server(asker_of: Callable[[Context[Any, Any]], Asker]) -> MCPServer[Any]:
-    """Return a server with the tools. `asker_of` returns the connected caller."""
+def server(find_caller: Callable[[Context[Any, Any]], Connection]) -> MCPServer[Any]:
+    """Return a server with the tools. `find_caller` returns the connected caller."""
     with _own_logging():
         made: MCPServer[Any] = MCPServer(
-            "mnemolog", title="Memory", instructions=_INSTRUCTIONS, version=_version(), subscriptions=False
+            "mnemolog", title="Memory", instructions=_INSTRUCTIONS, version=read_version(), subscriptions=False
         )
 
     @made.tool(title="Remember", annotations=_ADDS)
     async def add_memory(ctx: Context[Any, Any], text: Text, key: Key = None, metadata: Data = None) -> KeptMemory:
         """Remember a fact about the person."""
-        asker = asker_of(ctx)
-        given = {name: value for name, value in (("key", key), ("metadata", metadata)) if value is not None}
-        return KeptMemory.model_validate(await asker.ask("POST", "/memories", {"text": text, **given, **asker.whose}))
+        caller = find_caller(ctx)
+        return KeptMemory.model_validate(await caller.send(requests.add(text, metadata, key=key, **caller.owner)))
 
     @made.tool(title="Search memories", annotations=_READS)
     async def search_memories(
@@ -149,9 +148,9 @@ def server(asker_of: Callable[[Context[Any, Any]], Asker]) -> MCPServer[Any]:
         limit: Limit = 10,
     ) -> FoundMemories:
         """Find what is remembered about something, by meaning and by words."""
-        asker = asker_of(ctx)
-        found = await asker.ask("POST", "/memories/search", {"query": query, "limit": limit, **asker.whose})
-        return FoundMemories(memories=[Found.model_validate(one) for one in found["items"]])
+        caller = find_caller(ctx)
+        found = await caller.send(requests.search(query, None, as_of=None, limit=limit, **caller.owner))
+        return FoundMemories(memories=[Found.model_validate(one) for one in found])
 
     @made.tool(title="List memories", annotations=_READS)
     async def list_memories(
@@ -160,34 +159,32 @@ def server(asker_of: Callable[[Context[Any, Any]], Asker]) -> MCPServer[Any]:
         after: Annotated[str | None, Field(description="`next` of the list before")] = None,
     ) -> Listed:
         """List all that is remembered."""
-        asker = asker_of(ctx)
-        asked = {"limit": limit, **({"after": after} if after is not None else {}), **asker.whose}
-        found = await asker.ask("GET", "/memories", query=asked)
-        return Listed(memories=[KeptMemory.model_validate(one) for one in found["items"]], next=found["next"])
+        caller = find_caller(ctx)
+        found = await caller.send(requests.page(None, limit=limit, after=after, **caller.owner))
+        return Listed(memories=[KeptMemory.model_validate(one) for one in found], next=found.next)
 
     @made.tool(title="Correct a memory", annotations=_CHANGES)
     async def update_memory(ctx: Context[Any, Any], id: Id, text: Text, metadata: Data = None) -> KeptMemory:  # noqa: A002
         """Replace what a memory says. What it said before stays in its history."""
-        asker = asker_of(ctx)
-        await asker.check(id)
-        given = {} if metadata is None else {"metadata": metadata}
-        return KeptMemory.model_validate(await asker.ask("PATCH", _ONE, {"text": text, **given}, id=id))
+        caller = find_caller(ctx)
+        await caller.require_own(id)
+        return KeptMemory.model_validate(await caller.send(requests.update(id, text, metadata, None)))
 
     @made.tool(title="Forget a memory", annotations=_CHANGES)
     async def delete_memory(ctx: Context[Any, Any], id: Id) -> Deleted:  # noqa: A002
         """Erase a memory with its history, for ever."""
-        asker = asker_of(ctx)
-        await asker.check(id)
-        await asker.ask("DELETE", _ONE, id=id)
+        caller = find_caller(ctx)
+        await caller.require_own(id)
+        await caller.send(requests.delete(id))
         return Deleted(deleted=id)
 
     @made.tool(title="History of a memory", annotations=_READS)
     async def memory_history(ctx: Context[Any, Any], id: Id) -> History:  # noqa: A002
         """Tell who wrote a memory and when, and what it said before."""
-        asker = asker_of(ctx)
-        await asker.check(id)
-        found = await asker.ask("GET", f"{_ONE}/history", id=id)
-        return History(versions=[MemoryVersion.model_validate(one) for one in found["items"]])
+        caller = find_caller(ctx)
+        await caller.require_own(id)
+        found = await caller.send(requests.history(id))
+        return History(versions=[MemoryVersion.model_validate(one) for one in found])
 
     return made
 
@@ -205,10 +202,3 @@ def _own_logging() -> Iterator[None]:
         yield
     finally:
         logging.getLogger().removeHandler(handler)
-
-
-def _version() -> str:
-    try:
-        return version("mnemolog")
-    except PackageNotFoundError:
-        return "0"

@@ -12,17 +12,14 @@ from starlette.responses import PlainTextResponse, Response
 
 from mnemolog.domain.person_copy import changeable, completed, page
 from mnemolog.domain.ports.people import KnownPerson, People
-from mnemolog.domain.values.outcomes import Rejected
 from mnemolog.domain.values.times import to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.operations import Operation, Parameter, int_schema
+from mnemolog.gateway.operations import Operation
 from mnemolog.gateway.parsing import Shape, schema_of, take
 from mnemolog.gateway.responses import Problem, answer, nothing
-from mnemolog.service.errors import Failure, missing, refused
+from mnemolog.service.errors import Failure, missing
 
-LIMIT = 100
-MOST = 1_000
 _PERSON, _HOLD = "person", "hold"
 
 
@@ -36,34 +33,9 @@ class NewHold(BaseModel):
 HOLD = Shape(NewHold, {"reason": "reason"})
 
 
-async def show_people(call: Call) -> Response:
-    """List the users about whom there is data, by name."""
-    people = _people(call)
-    asked = parsing.query(call.request)
-    limit = parsing.parse_int(asked, "limit", least=1, most=MOST) or LIMIT
-    after = parsing.last(asked, "after") or ""
-    if call.principal.user is not None:
-        himself = await people.person(call.principal.tenant, call.principal.user)
-        return answer({"items": [himself.counted()._asdict()] if himself.known else [], "next": None})
-    found = list(await people.people(call.principal.tenant, after, limit + 1))
-    call.record_usage("list", min(limit, len(found)))
-    following = found[limit - 1].user if len(found) > limit else None
-    return answer({"items": [one._asdict() for one in found[:limit]], "next": following})
-
-
 async def show_person(call: Call) -> Response:
     """Return an overview of the data about a user."""
     return answer(_plain(await _known(call)))
-
-
-async def erase_person(call: Call) -> Response:
-    """Hide all data about a person at once, and erase it."""
-    user = (await _known(call)).user
-    erased = await _people(call).erase(call.principal.tenant, call.principal.actor, user)
-    if isinstance(erased, Rejected):
-        raise refused(erased)
-    counts = erased._asdict()
-    return answer({"id": counts.pop("id"), "erased": counts}, 202)
 
 
 async def copy_person(call: Call) -> Response:
@@ -133,22 +105,6 @@ def _plain(person: KnownPerson) -> dict[str, Any]:
 PEOPLE = (
     Operation(
         method="GET",
-        path="/people",
-        operation_id="people_list",
-        handle=show_people,
-        tag="People",
-        summary="The users of whom anything is kept, by name, and how much",
-        entrance="either",
-        effect="read",
-        answer="People",
-        parameters=(
-            Parameter("after", "the `next` of the previous page", {"type": "string"}),
-            Parameter("limit", "how many at most", int_schema(1, MOST, LIMIT)),
-        ),
-        errors=(400,),
-    ),
-    Operation(
-        method="GET",
         path="/people/{user}",
         operation_id="people_show",
         handle=show_person,
@@ -158,20 +114,6 @@ PEOPLE = (
         effect="read",
         answer="Person",
         errors=(404,),
-    ),
-    Operation(
-        method="DELETE",
-        path="/people/{user}",
-        operation_id="people_erase",
-        handle=erase_person,
-        tag="People",
-        summary="Erase all of a user: what agents keep, memory spaces, sessions, what he said; revoke his credentials",
-        entrance="either",
-        effect="write",
-        rights=("program",),
-        status=202,
-        answer="PersonErased",
-        errors=(403, 404, 409),
     ),
     Operation(
         method="GET",

@@ -7,27 +7,25 @@
 
 from __future__ import annotations
 
-import math
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import replace
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 from pydantic import BaseModel, ConfigDict, Field
 from starlette.responses import Response
 
 from mnemolog.domain.aggregates import memory, message, policy
-from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow
-from mnemolog.domain.ports.storage import Scope
-from mnemolog.domain.values.errors import Unavailable, Unready
+from mnemolog.domain.ports.queries import MemoryRow, MessageRow
 from mnemolog.domain.values.schema import Name
 from mnemolog.domain.values.times import to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.parsing import Shape, take, take_both
-from mnemolog.gateway.responses import Problem, answer, nothing
+from mnemolog.gateway.responses import answer, nothing
 from mnemolog.gateway.sap.odata import MEMORY_FIELDS, MESSAGE_FIELDS, parse_listing
-from mnemolog.service.errors import Failure, missing
+from mnemolog.service.conversation_models import MessageId
+from mnemolog.service.errors import missing
+from mnemolog.service.memory_models import ExpectedEntry
+from mnemolog.service.models import parse_metadata
+from mnemolog.service.ownership import normalize_id
 
 
 class SearchRequest(BaseModel):
@@ -41,7 +39,6 @@ class SearchRequest(BaseModel):
     top: Annotated[int, Field(ge=1, le=50)] = 10
 
 
-_Row = TypeVar("_Row", MemoryRow, MessageRow)
 _MEMORY: Final = "memory"
 _MESSAGE: Final = "message"
 _WHO = {"agentID": "agent", "invokerID": "invoker"}
@@ -62,56 +59,42 @@ RETENTION = Shape(
 async def create_memory(call: Call) -> Response:
     """Add a memory."""
     owner, new = take_both(OWNER, NEW_MEMORY, await parsing.parse_body(call))
-    call.principal.resolve_user(owner.invoker)
-    accepted = await call.send(memory.AddMemory(target=owner, parts=(new,)), _MEMORY)
-    return answer(await _memory(call, accepted.facts[0].subject), 201)
+    row = await call.services.memories.add_row(call.context, memory.AddMemory(target=owner, parts=(new,)))
+    return answer(memory_of(row), 201)
 
 
 async def read_memory(call: Call) -> Response:
     """Show a memory."""
-    found = await _memory(call, _id(call, _MEMORY))
-    call.record_usage("read", 1, agent=found["agentID"], invoker=found["invokerID"])
-    return answer(found)
+    return answer(memory_of(await call.services.memories.get_row(call.context, _id(call))))
 
 
 async def update_memory(call: Call) -> Response:
     """Replace a memory's text or metadata. It must exist."""
-    target = memory.MemoryTarget(memory=_id(call, _MEMORY))
+    target = memory.MemoryTarget(memory=normalize_id(_id(call), _MEMORY))
     change = take(MEMORY_CHANGE, await parsing.parse_body(call))
-    await call.check_change(_MEMORY, target.memory)
-    await call.send(memory.UpdateMemory(target=target, parts=(change,)), _MEMORY)
-    return answer(await _memory(call, target.memory))
+    return answer(memory_of(await call.services.memories.update_row(call.context, target, change)))
 
 
 async def delete_memory(call: Call) -> Response:
     """Erase a memory."""
-    target = memory.MemoryTarget(memory=_id(call, _MEMORY))
-    await call.check_change(_MEMORY, target.memory)
-    await call.send(memory.DeleteMemory(target=target), _MEMORY)
+    await call.services.memories.delete(call.context, ExpectedEntry(id=_id(call)))
     return nothing()
 
 
 async def list_memories(call: Call) -> Response:
     """List memories by time of creation."""
-    queries = call.ports.queries
-    return await _listed(call, MEMORY_FIELDS, queries.memories, queries.count_memories, memory_of)
+    part = parse_listing(parsing.query(call.request), MEMORY_FIELDS)
+    rows, total = await call.services.memories.slice_rows(call.context, part)
+    return _render_list([memory_of(row) for row in rows], total)
 
 
 async def search_memories(call: Call) -> Response:
     """Search by meaning within the memories of one agent and invoker."""
     asked = take(SEARCH, await parsing.parse_body(call))
-    if not call.principal.sees(asked.invoker):
-        return answer({"value": []})  # the same answer as for a user without memories
-    scope = Scope(call.principal.tenant, asked.agent, asked.invoker)
-    try:
-        found = await call.ports.search.search(scope, asked.query, asked.threshold, asked.top)
-    except Unready as error:
-        raise Problem(Failure.AWAY, f"search is not ready, see /health/ready: {error}") from None
-    except Unavailable:
-        detail = "the search index is away or has not come to the last change of this scope; search again shortly"
-        raise Problem(Failure.AWAY, detail) from None
-    call.record_usage("search", len(found), agent=asked.agent, invoker=asked.invoker, query=asked.query)
-    return answer({"value": [{**memory_of(hit.memory), "similarity": hit.similarity} for hit in found]})
+    found = await call.services.memories.search_rows(
+        call.context, asked.agent, asked.invoker, asked.query, asked.threshold, asked.top
+    )
+    return _render_list([{**memory_of(hit.memory), "similarity": hit.similarity} for hit in found])
 
 
 # ---- messages --------------------------------------------------------------------------------------------------------
@@ -120,30 +103,30 @@ async def search_memories(call: Call) -> Response:
 async def create_message(call: Call) -> Response:
     """Add a message to its conversation."""
     conversation, new = take_both(CONVERSATION, NEW_MESSAGE, await parsing.parse_body(call))
-    call.principal.resolve_user(conversation.invoker)
-    accepted = await call.send(message.AddMessage(target=conversation, parts=(new,)), _MESSAGE)
-    return answer(await _message(call, message.message_of(accepted.facts[0].subject)), 201)
+    rows = await call.services.conversations.add_rows(
+        call.context, message.AddMessage(target=conversation, parts=(new,))
+    )
+    if not rows:
+        raise missing(_MESSAGE)
+    return answer(message_of(rows[0]), 201)
 
 
 async def read_message(call: Call) -> Response:
     """Show a message."""
-    found = await _message(call, _id(call, _MESSAGE))
-    call.record_usage("read", 1, agent=found["agentID"], invoker=found["invokerID"])
-    return answer(found)
+    return answer(message_of(await call.services.conversations.get_row(call.context, _id(call))))
 
 
 async def delete_message(call: Call) -> Response:
     """Erase a message."""
-    target = message.MessageTarget(message=_id(call, _MESSAGE))
-    await call.check_change(_MESSAGE, target.message)
-    await call.send(message.DeleteMessage(target=target), _MESSAGE)
+    await call.services.conversations.delete_message(call.context, MessageId(id=_id(call)))
     return nothing()
 
 
 async def list_messages(call: Call) -> Response:
     """List messages by time of creation."""
-    queries = call.ports.queries
-    return await _listed(call, MESSAGE_FIELDS, queries.messages, queries.count_messages, message_of)
+    part = parse_listing(parsing.query(call.request), MESSAGE_FIELDS)
+    rows, total = await call.services.conversations.slice_rows(call.context, part)
+    return _render_list([message_of(row) for row in rows], total)
 
 
 # ---- the retention policy --------------------------------------------------------------------------------------------
@@ -171,7 +154,7 @@ def memory_of(row: MemoryRow) -> dict[str, Any]:
         "agentID": row["agent"],
         "invokerID": row["invoker"],
         "content": row["content"],
-        "metadata": _metadata(row["metadata"]),
+        "metadata": parse_metadata(row["metadata"]),
         "createTimestamp": to_text(row["created"]),
         "updateTimestamp": to_text(row["updated"]),
     }
@@ -186,61 +169,18 @@ def message_of(row: MessageRow) -> dict[str, Any]:
         "messageGroup": row["group"],
         "role": row["role"],
         "content": row["content"],
-        "metadata": _metadata(row["metadata"]),
+        "metadata": parse_metadata(row["metadata"]),
         "createTimestamp": to_text(row["created"]),
     }
 
 
-def _metadata(text: str | None) -> dict[str, Any]:
-    return (canonical_json.reread(text) if text is not None else None) or {}
-
-
-async def _listed(
-    call: Call,
-    fields: Mapping[str, str],
-    listed: Callable[[str, Filter, int, int | None], Awaitable[Sequence[_Row]]],
-    counted: Callable[[str, Filter], Awaitable[int]],
-    shown: Callable[[_Row], dict[str, Any]],
-) -> Response:
-    """Answer a list, or a count if `$top=0`, and record it as such. If the filter matches nothing, nothing is read."""
-    wanted, skip, top, count = parse_listing(parsing.query(call.request), fields)
-    tenant, user = call.principal.tenant, call.principal.user
-    if wanted is not None and user is not None:
-        wanted = replace(wanted, invoker=user) if wanted.invoker in {None, user} else None
-    rows = await listed(tenant, wanted, skip, top) if wanted and top != 0 else []
-    total = None
-    if count and wanted and top != 0 and len(rows) < (top or math.inf) and (rows or not skip):
-        total = skip + len(rows)  # the list ends here; a new count could differ by now
-    elif count:
-        total = await counted(tenant, wanted) if wanted else 0
-    if wanted is not None:
-        only = total if top == 0 else None
-        found = len(rows) if only is None else only
-        call.record_usage("list" if only is None else "count", found, agent=wanted.agent, invoker=wanted.invoker)
-    items = [shown(row) for row in rows]
+def _render_list(items: list[dict[str, Any]], total: int | None = None) -> Response:
     return answer({"value": items} if total is None else {"@odata.count": total, "value": items})
 
 
-def _id(call: Call, noun: str) -> str:
+def _id(call: Call) -> str:
     text: str = call.request.path_params["id"]
-    quoted = len(text) > 1 and text[0] == text[-1] == "'"
-    return parsing.known(text[1:-1] if quoted else text, noun)
-
-
-async def _memory(call: Call, identifier: str) -> dict[str, Any]:
-    row = await call.ports.queries.memory(call.principal.tenant, identifier)
-    if row is None:
-        raise missing(_MEMORY)
-    call.principal.require_access(row["invoker"], _MEMORY)
-    return memory_of(row)
-
-
-async def _message(call: Call, identifier: str) -> dict[str, Any]:
-    row = await call.ports.queries.message(call.principal.tenant, identifier)
-    if row is None:
-        raise missing(_MESSAGE)
-    call.principal.require_access(row["invoker"], _MESSAGE)
-    return message_of(row)
+    return text[1:-1] if len(text) > 1 and text[0] == text[-1] == "'" else text
 
 
 async def _retention(call: Call) -> dict[str, Any]:

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple, NoReturn
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.storage import Match
 from mnemolog.service.errors import invalid
+from mnemolog.service.paging import Slice
 
 MEMORY_FIELDS: Mapping[str, str] = {"agentID": "agent", "invokerID": "invoker"}
 MESSAGE_FIELDS: Mapping[str, str] = {**MEMORY_FIELDS, "messageGroup": "group", "role": "role"}
@@ -38,16 +39,7 @@ class FilterToken(NamedTuple):
     at: int
 
 
-class Listing(NamedTuple):
-    """The options of a list. If `wanted` is None, nothing matches; if `top` is None, all are returned."""
-
-    wanted: Filter | None
-    skip: int
-    top: int | None
-    counted: bool
-
-
-def parse_listing(parameters: Mapping[str, list[str]], fields: Mapping[str, str]) -> Listing:
+def parse_listing(parameters: Mapping[str, list[str]], fields: Mapping[str, str]) -> Slice:
     """Read the query options of a list. Raises Problem."""
     for name, values in parameters.items():
         if name.startswith("$") and name not in _OPTIONS:
@@ -62,8 +54,8 @@ def parse_listing(parameters: Mapping[str, list[str]], fields: Mapping[str, str]
     if count not in {"true", "false"}:
         message = "must be true or false"
         raise invalid(message, "query", "$count")
-    top = _whole("$top", given["$top"]) if "$top" in given else None
-    return Listing(wanted, _whole("$skip", given.get("$skip", "0")), top, count == "true")
+    top = _parse_count("$top", given["$top"]) if "$top" in given else None
+    return Slice(wanted, _parse_count("$skip", given.get("$skip", "0")), top, count == "true")
 
 
 def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
@@ -131,7 +123,7 @@ def _unquoted(token: FilterToken) -> str:
     return token.value[1:-1].replace("''", "'")
 
 
-def _whole(name: str, text: str) -> int:
+def _parse_count(name: str, text: str) -> int:
     if not (text.isascii() and text.isdigit()):
         message = "must be a whole number, 0 or more"
         raise invalid(message, "query", name)

@@ -1,4 +1,4 @@
-"""Open a data folder within a program: the service runs on threads, and its ASGI app is called without a socket.
+"""Open a data folder within a program: the service runs on threads, and its use cases are called directly.
 
 1. If the same folder is opened twice in one process, it is shared: a notebook's cell may be run again.
 2. It is closed when the last user releases it, or when the program ends. All answered writes are durable.
@@ -10,13 +10,10 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-from collections.abc import Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from urllib.parse import unquote
 
-from starlette.types import ASGIApp, Message
-
+from mnemolog.domain.aggregates.access import RIGHTS
 from mnemolog.domain.values.errors import FolderInUse, MemoryClosed
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder, SequencingLock, check_clock
@@ -24,9 +21,9 @@ from mnemolog.runtime.embedded.first_start import address
 from mnemolog.runtime.embedded.parts import Parts
 from mnemolog.runtime.process.threads import finish_loading
 from mnemolog.runtime.settings.environment import of_program
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.rpc import Reply, answer_call
 
-HttpReply = tuple[int, Mapping[str, str], bytes]
-"""A response: status, headers in lower case, body."""
 _OPEN: dict[Path, _Running] = {}
 _OPENING = threading.Lock()
 
@@ -39,6 +36,7 @@ class _Running:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)  # readable by its owner only
         settings = of_program(path)
         folder = Folder(path)
+        self._principal = Principal("local", "anonymous", rights=RIGHTS)
         self.path, self.holders, self.process = path, 0, os.getpid()
         self._lock = SequencingLock(folder)
         if not self._lock.acquire():
@@ -52,7 +50,7 @@ class _Running:
         except BaseException:
             self._lock.release()
             raise
-        self._asking: set[asyncio.Future[HttpReply]] = set()
+        self._asking: set[asyncio.Future[Reply]] = set()
         self.loop = _fast_loop()
         self._thread = threading.Thread(target=self.loop.run_forever, name="mnemolog-memory", daemon=True)
         self._thread.start()
@@ -66,9 +64,11 @@ class _Running:
         self._parts.__exit__(None, None, None)
         self._lock.release()
 
-    async def ask(self, method: str, target: str, headers: Mapping[str, str], body: bytes) -> HttpReply:
-        """Send a request to the app."""
-        asking = asyncio.ensure_future(_asked(self._parts.app, method, target, headers, body))
+    async def call(self, operation: str, arguments: bytes, key: str) -> Reply:
+        """Run a use case."""
+        asking = asyncio.ensure_future(
+            answer_call(self._parts.services, Context(self._principal, key), operation, arguments)
+        )
         self._asking.add(asking)
         asking.add_done_callback(self._asking.discard)
         return await asking
@@ -115,8 +115,8 @@ class FolderLease:
         self._running = running
         self._released = False
 
-    def ask(self, method: str, target: str, headers: Mapping[str, str], body: bytes) -> Future[HttpReply]:
-        """Send a request to the app, from any thread. Raises MemoryClosed after `release`, or in a forked process."""
+    def call(self, operation: str, arguments: bytes, key: str) -> Future[Reply]:
+        """Run a use case, from any thread. Raises MemoryClosed after `release`, or in a forked process."""
         running = self._running
         if running.process != os.getpid():
             message = (
@@ -127,7 +127,7 @@ class FolderLease:
         if self._released or _OPEN.get(running.path) is not running:
             message = "this memory has been closed; open it again"
             raise MemoryClosed(message)
-        return asyncio.run_coroutine_threadsafe(running.ask(method, target, headers, body), running.loop)
+        return asyncio.run_coroutine_threadsafe(running.call(operation, arguments, key), running.loop)
 
     def release(self) -> None:
         """End the access. The last one closes the folder."""
@@ -213,40 +213,3 @@ def _forked() -> None:
 
 _PARENTS: list[_Running] = []
 os.register_at_fork(after_in_child=_forked)
-
-
-# ---- a request without a socket --------------------------------------------------------------------------------------
-
-
-async def _asked(app: ASGIApp, method: str, target: str, headers: Mapping[str, str], body: bytes) -> HttpReply:
-    """Call the app as a server would, and return its response."""
-    path, _, query = target.partition("?")
-    scope = {
-        "type": "http",
-        "asgi": {"version": "3.0"},
-        "http_version": "1.1",
-        "method": method,
-        "scheme": "http",
-        "path": unquote(path),
-        "raw_path": path.encode(),
-        "query_string": query.encode(),
-        "root_path": "",
-        "headers": [(b"host", b"localhost"), *((n.encode(), v.encode()) for n, v in headers.items())],
-        "client": None,
-        "server": None,
-    }
-    status, told, chunks = 500, {}, bytearray()
-
-    async def receive() -> Message:
-        return {"type": "http.request", "body": body, "more_body": False}
-
-    async def send(message: Message) -> None:
-        nonlocal status, told
-        if message["type"] == "http.response.start":
-            status = message["status"]
-            told = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in message["headers"]}
-        elif message["type"] == "http.response.body":
-            chunks.extend(message.get("body", b""))
-
-    await app(scope, receive, send)
-    return status, told, bytes(chunks)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections import Counter as Tally
 from collections.abc import Sequence
-from importlib.metadata import PackageNotFoundError, version
 
 from prometheus_client import (
     CollectorRegistry,
@@ -25,6 +24,7 @@ from mnemolog.domain.catalogue import COMMANDS
 from mnemolog.domain.codec import decode_outcome, is_rejection, is_repeat
 from mnemolog.domain.values.outcomes import Rejected
 from mnemolog.domain.values.records import CommandRecord, OutcomeRecord, Transaction
+from mnemolog.version import read_version
 
 _FAST = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 UNKNOWN = "unknown"
@@ -39,7 +39,7 @@ class Metrics:
         self.registry = registry = CollectorRegistry()
         ProcessCollector(registry=registry)
         info = Gauge("mnemolog_info", "1, with the version that runs.", ["version"], registry=registry)
-        info.labels(_version()).set(1)
+        info.labels(read_version()).set(1)
 
         # ---- deciding
         self.commands = Counter(
@@ -191,10 +191,3 @@ def result_of(outcome: OutcomeRecord) -> str:
 def _reason(outcome: OutcomeRecord) -> str:
     result = decode_outcome(outcome).result
     return str(result.reason) if isinstance(result, Rejected) else UNKNOWN
-
-
-def _version() -> str:
-    try:
-        return version("mnemolog")
-    except PackageNotFoundError:
-        return "0"

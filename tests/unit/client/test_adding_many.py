@@ -39,7 +39,7 @@ def test_guarantee_3_a_repeated_request_adds_nothing(tmp_path: Path, monkeypatch
         memory.add("likes tea", user="ann", key="drink")
         some = [{"text": "a"}, {"text": "likes gin", "key": "drink", "expected": 0}, {"text": "b"}]
         (request,) = requests.add_many(some, "ann", "assistant")
-        first, again = memory._ask(request), memory._ask(request)
+        first, again = memory.send(request), memory.send(request)
         assert [entry.text for entry in first.entries] == ["a", "b"]
         assert first.entries == again.entries
         assert str(first.refused) == str(again.refused)

@@ -23,7 +23,11 @@ def test_every_reason_has_a_status_on_each_face() -> None:
 
 def test_the_datarobot_face_never_answers_what_its_sdk_retries() -> None:
     """413, 429, 502, 503 and 504 would be retried ten times, writes too."""
-    answered = {api for kind, (_, api) in STATUS.items() if kind is not Failure.TOO_MANY}
+    answered = {
+        render_error(Problem(kind, "why"), "/api/v2/", {}).status_code
+        for kind in STATUS
+        if kind is not Failure.TOO_MANY
+    }
     assert answered.isdisjoint({413, 429, 502, 503, 504})
 
 

@@ -1,0 +1,116 @@
+"""The native HTTP API: the route of each use case. The gateway serves this table, and the client reads it.
+
+Arguments, results and rights are those of the use case. An argument is sent in the path if that names it; the others
+in the query of a GET or DELETE, else in the body.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+
+class Route(NamedTuple):
+    """How a use case is reached over HTTP.
+
+    `operation_id` is published and never changes; its first word is the tag. `replaced` is the status if a write has
+    replaced something. `reads` marks a POST that changes nothing. `example` is a body.
+    """
+
+    method: str
+    path: str
+    operation_id: str
+    summary: str
+    status: int = 200
+    replaced: int | None = None
+    reads: bool = False
+    errors: tuple[int, ...] = ()
+    example: Mapping[str, Any] | None = None
+
+    @property
+    def has_body(self) -> bool:
+        """Whether the arguments are sent in a body."""
+        return self.method not in {"GET", "DELETE"}
+
+
+ROUTES: Mapping[str, Route] = {
+    "memories.add_many": Route(
+        "POST",
+        "/memories/batch",
+        "memories_add_many",
+        "Keep many texts, each by itself; conflicts are named in `problems`",
+        example={
+            "memories": [{"text": "Ann prefers dark mode.", "user": "ann"}, {"text": "Ann is vegan.", "user": "ann"}]
+        },
+    ),
+    "memories.add": Route(
+        "POST",
+        "/memories",
+        "memories_add",
+        "Keep a text; under a key, in place of what is there (200)",
+        status=201,
+        replaced=200,
+        errors=(409,),
+        example={"text": "Ann prefers dark mode.", "user": "ann", "key": "display", "metadata": {"topic": "ui"}},
+    ),
+    "memories.page": Route("GET", "/memories", "memories_page", "List memories by time of creation"),
+    "memories.search": Route(
+        "POST",
+        "/memories/search",
+        "memories_search",
+        "Search the memories that an agent keeps of a person",
+        reads=True,
+        example={"query": "display preferences", "user": "ann", "agent": "assistant", "limit": 3},
+    ),
+    "memories.get": Route("GET", "/memories/{id}", "memories_read", "Show a memory", errors=(404,)),
+    "memories.update": Route(
+        "PATCH",
+        "/memories/{id}",
+        "memories_change",
+        "Replace a memory's text or metadata",
+        errors=(404, 409),
+        example={"text": "Ann prefers light mode.", "expected": 1},
+    ),
+    "memories.delete": Route(
+        "DELETE", "/memories/{id}", "memories_delete", "Erase a memory", status=204, errors=(404, 409)
+    ),
+    "memories.history": Route(
+        "GET",
+        "/memories/{id}/history",
+        "memories_history",
+        "Show every version of a memory: when, by whom, what it said",
+        errors=(404,),
+    ),
+    "conversations.page": Route(
+        "GET",
+        "/conversations",
+        "conversations_list",
+        "List a person's conversations, the one with the newest message first",
+    ),
+    "conversations.append": Route(
+        "POST",
+        "/conversations/{name}/messages",
+        "conversations_add",
+        "Add messages to a conversation, all of them or none; the first ones open it",
+        status=201,
+        example={"user": "ann", "messages": [{"role": "user", "text": "Where is my order?"}]},
+    ),
+    "conversations.messages": Route(
+        "GET",
+        "/conversations/{name}/messages",
+        "conversations_page",
+        "List the messages of a conversation in their order",
+    ),
+    "conversations.delete": Route(
+        "DELETE", "/conversations/{name}", "conversations_delete", "Erase a conversation", status=204, errors=(404, 409)
+    ),
+    "people.page": Route("GET", "/people", "people_list", "The people of whom anything is kept, by name, and how much"),
+    "people.erase": Route(
+        "DELETE",
+        "/people/{user}",
+        "people_erase",
+        "Erase all of a person: what agents keep, memory spaces, sessions, what they said; revoke their credentials",
+        status=202,
+        errors=(404, 409),
+    ),
+}

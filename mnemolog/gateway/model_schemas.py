@@ -1,0 +1,55 @@
+"""JSON schemas of the use cases' requests and results, made from their models."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from functools import cache
+from typing import Any
+
+from pydantic import BaseModel
+from pydantic.json_schema import GenerateJsonSchema
+
+Schema = dict[str, Any]
+COMPONENTS = "#/components/schemas/"
+
+
+class _Generator(GenerateJsonSchema):
+    def field_title_should_be_set(self, schema: object) -> bool:
+        """Code generators would make a type of each field with a title."""
+        del schema
+        return False
+
+
+def describe_request(model: type[BaseModel], without: Collection[str] = ()) -> Schema:
+    """Return the schema of a request, with the models in it written out."""
+    schema = model.model_json_schema(ref_template="{model}", schema_generator=_Generator)
+    definitions = schema.pop("$defs", {})
+
+    def inline(name: str) -> Any:
+        return replace_refs(definitions[name], inline)
+
+    schema["properties"] = {
+        name: replace_refs(field, inline) for name, field in schema["properties"].items() if name not in without
+    }
+    required = [name for name in schema.pop("required", ()) if name not in without]
+    return schema | ({"required": required} if required else {})
+
+
+@cache
+def describe_result(model: type[BaseModel]) -> tuple[str, dict[str, Schema]]:
+    """Return the name of a result's schema, and the components that it consists of. A model is named by its title."""
+    schema = model.model_json_schema(ref_template="{model}", schema_generator=_Generator, mode="serialization")
+    definitions = schema.pop("$defs", {}) | {"": schema}
+    titles = {name: one.get("title", name) for name, one in definitions.items()}
+    renamed = replace_refs(definitions, lambda name: {"$ref": COMPONENTS + titles[name]})
+    return schema["title"], {titles[name]: one for name, one in renamed.items()}
+
+
+def replace_refs(schema: Any, resolve: Callable[[str], Schema]) -> Any:
+    """Return a schema in which each reference is replaced by what `resolve` returns for it."""
+    if isinstance(schema, list):
+        return [replace_refs(item, resolve) for item in schema]
+    if not isinstance(schema, dict):
+        return schema
+    rest = {key: replace_refs(value, resolve) for key, value in schema.items() if key != "$ref"}
+    return resolve(schema["$ref"]) | rest if "$ref" in schema else rest

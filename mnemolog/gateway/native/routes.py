@@ -1,0 +1,103 @@
+"""Serve the routes of `mnemolog.api`: gather the arguments, call the use case, render its result."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from starlette.responses import Response
+
+from mnemolog.api import ROUTES, Route
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.gateway import parsing
+from mnemolog.gateway.call import Call
+from mnemolog.gateway.model_schemas import Schema, describe_request
+from mnemolog.gateway.operations import Operation, Parameter
+from mnemolog.gateway.responses import JSON, nothing
+from mnemolog.service.errors import invalid
+from mnemolog.service.models import dump_result
+from mnemolog.service.services import find_signature
+
+_JSON_TYPES = {
+    "integer": "a whole number",
+    "number": "a number",
+    "boolean": "true or false",
+    "array": "a JSON array",
+    "object": 'a JSON object, such as {"topic": "ui"}',
+}
+
+
+def make_operation(name: str, route: Route) -> Operation:
+    """Return the operation that serves a use case at a route."""
+    signature = find_signature(name)
+    in_path = {field for field in signature.request.model_fields if f"{{{field}}}" in route.path}
+    schema = describe_request(signature.request, without=in_path)
+    fields = {field: _first_choice(one) for field, one in schema["properties"].items()}
+
+    async def handle(call: Call) -> Response:
+        # An argument counts wherever it is sent: ignoring one could widen a list or an erasure.
+        query = parsing.query(call.request)
+        arguments = {field: _parse_value(query, field, fields[field]) for field in query if field in fields}
+        if route.has_body:
+            arguments |= await parsing.parse_body(call)
+        elif fields and "json" in call.request.headers.get("content-type", ""):
+            arguments = await parsing.parse_body(call) | arguments
+        for field in in_path:
+            if arguments.setdefault(field, call.request.path_params[field]) != call.request.path_params[field]:
+                detail = "is given by the path; leave it out"
+                raise invalid(detail, "body", field)
+        result = await call.services.call(call.context, name, arguments)
+        if result is None:
+            return nothing()
+        status = route.replaced if route.replaced and call.context.replaced else route.status
+        return Response(dump_result(result), status, media_type=JSON)
+
+    return Operation(
+        method=route.method,
+        path=route.path,
+        operation_id=route.operation_id,
+        handle=handle,
+        tag=route.operation_id.partition("_")[0].capitalize(),
+        summary=route.summary,
+        entrance="either",
+        effect="read" if route.reads or route.method == "GET" else "write",
+        rights=signature.rights,
+        status=route.status,
+        also=(route.replaced,) if route.replaced else (),
+        body=schema if route.has_body else None,
+        example=route.example,
+        answer=signature.result,
+        parameters=() if route.has_body else tuple(_make_parameter(*field) for field in fields.items()),
+        errors=(400, *route.errors),
+    )
+
+
+def _first_choice(schema: Schema) -> Schema:
+    """Return the schema of a field in a query, where there is no null, and a number is text already."""
+    rest = {key: value for key, value in schema.items() if key != "anyOf" and value is not None}
+    return _first_choice(schema["anyOf"][0]) | rest if "anyOf" in schema else rest
+
+
+def _make_parameter(name: str, schema: Schema) -> Parameter:
+    plain = {key: value for key, value in schema.items() if key != "description"}
+    in_json = schema.get("type") in {"object", "array"}
+    return Parameter(name, schema.get("description", ""), {"type": "string"} if in_json else plain)
+
+
+def _parse_value(query: dict[str, list[str]], name: str, schema: Schema) -> Any:
+    """Return the value of a query parameter as JSON would have it. Raises ServiceError."""
+    text, kind = query[name][0], schema.get("type")
+    if len(set(query[name])) > 1:
+        detail = "is given several times, with different values; give one"
+        raise invalid(detail, "query", name)
+    if kind == "integer" and "minimum" in schema:
+        return parsing.parse_int(query, name, least=schema["minimum"], most=schema.get("maximum"))
+    if kind not in _JSON_TYPES:
+        return text
+    try:
+        return canonical_json.loads(text.lower() if kind == "boolean" else text)
+    except ValueError:
+        detail = f"must be {_JSON_TYPES[kind]}"
+        raise invalid(detail, "query", name) from None
+
+
+NATIVE = tuple(make_operation(name, route) for name, route in ROUTES.items())

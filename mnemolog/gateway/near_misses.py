@@ -1,0 +1,58 @@
+"""Refuse a query parameter that was meant to count and would be ignored: `?user_id=ann` would list everybody.
+
+Parameters that mean nothing here, such as those of caches and proxies, are ignored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from mnemolog.gateway.operations import Operation
+from mnemolog.gateway.responses import speaks_datarobot, speaks_native
+from mnemolog.service.errors import invalid
+from mnemolog.service.spelling import describe_unknown, guess_name, normalize_name
+
+_SELECTORS = (
+    *("user", "agent", "key", "where", "query", "text", "role", "conversation", "session_id", "run_id", "thread_id"),
+    *(
+        "namespace",
+        "message_group",
+        "tag",
+        "category",
+        "topic",
+        "sort",
+        "order",
+        "order_by",
+        "since",
+        "until",
+        "before",
+    ),
+)
+"""What other lists are narrowed or ordered by."""
+_MODES = ("as_of", "dry_run")
+_FIRST_PAGE = {("offset", "0"), ("skip", "0"), ("page", "1")}
+_MAX_UNKNOWN = 32
+
+
+def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]]) -> None:
+    """Raise ServiceError, with the right name if there is one."""
+    known = [parameter.name for parameter in operation.parameters if parameter.place == "query"]
+    if speaks_native(operation.path) and operation.body is not None:
+        known += operation.body.get("properties", ())
+    unknown = [name for name in query if name not in known and not name.startswith(("$", "_"))]
+    if len(unknown) > _MAX_UNKNOWN:
+        detail = f"the query has more than {_MAX_UNKNOWN} parameters that mean nothing here"
+        raise invalid(detail, "query")
+    for name in unknown:
+        if (name, query[name][-1]) not in _FIRST_PAGE and _would_count(operation, name, known, query):
+            raise invalid(describe_unknown("parameter", name, known), "query", name, kind="extra_forbidden")
+
+
+def _would_count(operation: Operation, name: str, known: Sequence[str], query: Mapping[str, Sequence[str]]) -> bool:
+    meant = guess_name(name, known)
+    if meant is not None and query.get(meant) == query[name]:
+        return False
+    if speaks_datarobot(operation.path):  # a later version of its SDK may send more
+        return meant is not None and normalize_name(meant) == normalize_name(name)
+    selects = operation.method in {"GET", "DELETE"} and "{id}" not in operation.path
+    return meant is not None or guess_name(name, _MODES + _SELECTORS if selects else _MODES) is not None

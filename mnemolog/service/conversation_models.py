@@ -1,0 +1,150 @@
+"""Requests and results about conversations. A result's `title` is the published name of its schema."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, Self, cast, get_args
+
+from pydantic import BeforeValidator, Field
+
+from mnemolog.domain.ports.queries import MessageRow, Talk
+from mnemolog.domain.values.rules import BATCH_LIMIT
+from mnemolog.domain.values.schema import Instant, Json
+from mnemolog.domain.values.times import to_text
+from mnemolog.service.models import (
+    DEFAULT_AGENT,
+    Agent,
+    AnyAgent,
+    Identifier,
+    RequestModel,
+    ResultModel,
+    Text,
+    Timestamp,
+    User,
+    parse_metadata,
+)
+from mnemolog.service.paging import DEFAULT_LIMIT, MAX_LIMIT, Cursor, Limit
+
+Role = Literal["user", "assistant", "system", "tool"]
+
+
+def _check_role(role: object) -> object:
+    if role not in get_args(Role):
+        message = f"must be one of {', '.join(get_args(Role))}"
+        raise ValueError(message)
+    return role
+
+
+class ConversationName(RequestModel):
+    """A conversation. Its name may be any text."""
+
+    name: Identifier
+    user: User = None
+    agent: Agent = DEFAULT_AGENT
+
+
+class NewMessage(RequestModel):
+    """A message. `created` is when it was said, if that was earlier."""
+
+    role: Annotated[Role, BeforeValidator(_check_role)]
+    text: Text
+    metadata: Json | None = None
+    created: Instant | None = None
+
+
+class NewMessages(ConversationName):
+    """Messages to add to a conversation, in this order."""
+
+    messages: Annotated[list[NewMessage], Field(min_length=1, max_length=BATCH_LIMIT)]
+
+
+class MessageQuery(ConversationName):
+    """Which messages of a conversation to list: the last ones, or a page."""
+
+    last: int | None = Field(default=None, ge=1, le=MAX_LIMIT, description="only the last messages, at most this many")
+    limit: Limit = DEFAULT_LIMIT
+    after: Cursor = None
+
+
+class MessageId(RequestModel):
+    """A message by its id."""
+
+    id: str
+
+
+class ConversationQuery(RequestModel):
+    """Whose conversations to list."""
+
+    user: User = None
+    agent: AnyAgent = None
+    limit: Limit = DEFAULT_LIMIT
+    after: Cursor = None
+
+
+class Message(ResultModel, title="Utterance"):
+    """A message. `number` is its place in the conversation, starting with 0."""
+
+    id: str
+    role: Role
+    text: str
+    metadata: Json
+    created: Timestamp
+    number: int
+
+    @classmethod
+    def from_row(cls, row: MessageRow) -> Self:
+        """Return the message in a row of the views."""
+        return cls(
+            id=row["id"],
+            role=cast("Role", row["role"].lower()),
+            text=row["content"],
+            metadata=parse_metadata(row["metadata"]),
+            created=_format_time(row),
+            number=row["number"],
+        )
+
+
+class AddedMessages(ResultModel, title="Said"):
+    """The messages that were added."""
+
+    items: list[Message]
+
+
+class MessagePage(ResultModel, title="Talk"):
+    """A page of messages. There are more as long as `next` is set, even after a page shorter than the limit."""
+
+    items: list[Message]
+    next: str | None
+
+
+class ConversationSummary(ResultModel, title="Conversation"):
+    """A conversation: how many messages it has, and when the first and the last were said."""
+
+    name: str
+    user: str
+    agent: str
+    messages: int
+    created: Timestamp
+    updated: Timestamp
+
+    @classmethod
+    def from_talk(cls, talk: Talk) -> Self:
+        """Return what the views say of a conversation."""
+        return cls(
+            name=talk.first["group"],
+            user=talk.first["invoker"],
+            agent=talk.first["agent"],
+            messages=talk.messages,
+            created=_format_time(talk.first),
+            updated=_format_time(talk.last),
+        )
+
+
+class ConversationPage(ResultModel, title="Conversations"):
+    """A page of conversations."""
+
+    items: list[ConversationSummary]
+    next: str | None
+
+
+def _format_time(row: MessageRow) -> str:
+    return to_text(row.get("said", row["created"]))

@@ -1,0 +1,138 @@
+"""The messages between an agent and a person. A conversation exists as long as it has messages."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import count
+from typing import Final
+
+from mnemolog.domain.aggregates import message
+from mnemolog.domain.ports.queries import Filter, MessageRow
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.service.context import Context
+from mnemolog.service.conversation_models import (
+    AddedMessages,
+    ConversationName,
+    ConversationPage,
+    ConversationQuery,
+    ConversationSummary,
+    Message,
+    MessageId,
+    MessagePage,
+    MessageQuery,
+    NewMessages,
+)
+from mnemolog.service.errors import ServiceError, invalid_argument, missing
+from mnemolog.service.models import make_part
+from mnemolog.service.ownership import delete_owned, normalize_id
+from mnemolog.service.paging import (
+    PAGE_BYTES,
+    ROWS_AT_ONCE,
+    Slice,
+    format_cursor,
+    measure_row,
+    parse_cursor,
+    read_page,
+    read_slice,
+)
+from mnemolog.service.use_case import UseCases, use_case
+
+_MESSAGE: Final = "message"
+
+
+class Conversations(UseCases):
+    """The use cases of conversations and their messages."""
+
+    @use_case()
+    async def append(self, ctx: Context, request: NewMessages) -> AddedMessages:
+        """Add messages to a conversation. If one is refused, all are."""
+        parts = tuple(make_part(message.NewMessage, new, role=new.role.upper()) for new in request.messages)
+        rows = await self.add_rows(ctx, message.AddMessages(target=_make_target(ctx, request), parts=parts))
+        return AddedMessages(items=[Message.from_row(row) for row in rows])
+
+    @use_case()
+    async def page(self, ctx: Context, request: ConversationQuery) -> ConversationPage:
+        """List a person's conversations, the one with the newest message first."""
+        wanted = Filter(agent=request.agent, invoker=ctx.principal.require_user(request.user))
+        found = await self.ports.queries.talks(ctx.tenant, wanted, request.limit + 1, parse_cursor(request.after))
+        talks = found[: request.limit]
+        self.ports.record_usage(ctx, "list", len(talks), agent=wanted.agent, invoker=wanted.invoker)
+        cursor = format_cursor(talks[-1].last) if len(found) > len(talks) else None
+        return ConversationPage(items=[ConversationSummary.from_talk(talk) for talk in talks], next=cursor)
+
+    @use_case()
+    async def messages(self, ctx: Context, request: MessageQuery) -> MessagePage:
+        """List the messages of a conversation in order: the last ones, or page by page."""
+        wanted, read = _make_filter(_make_target(ctx, request)), self.ports.queries.messages
+        if request.last is None:
+            rows, cursor = await read_page(read, ctx.tenant, wanted, request.limit, request.after)
+        elif request.model_fields_set & {"after", "limit"}:
+            detail = "cannot be given with `after` or `limit`: it is a page of its own"
+            raise invalid_argument(detail, "last")
+        else:
+            rows, cursor = await self._read_last(ctx.tenant, wanted, request.last), None
+        self.ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
+        return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
+
+    @use_case()
+    async def delete(self, ctx: Context, request: ConversationName) -> None:
+        """Erase a conversation; a long one takes several commands."""
+        command = message.DeleteConversation(target=_make_target(ctx, request))
+        # A repeat gets the time of the first call, and so spares what was said after that was done.
+        begun = (await self.ports.bus.send(ctx, command)).facts[0].time
+        for part in count(1):
+            oldest = await self.ports.queries.messages(ctx.tenant, _make_filter(command.target), 0, 1)
+            if not oldest or oldest[0]["created"] > begun:
+                return
+            await self.ports.bus.send(ctx, command, part=part)
+
+    @use_case()
+    async def delete_message(self, ctx: Context, request: MessageId) -> None:
+        """Erase one message."""
+        target = message.MessageTarget(message=normalize_id(request.id, _MESSAGE))
+        await delete_owned(self.ports, ctx, _MESSAGE, target.message, message.DeleteMessage(target=target))
+
+    # ---- in terms of commands and rows, which SAP's format maps by itself --------------------------------------------
+
+    @use_case()
+    async def add_rows(self, ctx: Context, command: message.AddMessage | message.AddMessages) -> list[MessageRow]:
+        """Add messages, and return those that have not been erased since."""
+        ctx.principal.resolve_user(command.target.invoker)
+        facts = (await self.ports.bus.send(ctx, command)).facts
+        rows = [await self.ports.queries.message(ctx.tenant, message.message_of(fact.subject)) for fact in facts]
+        return [row for row in rows if row is not None]
+
+    @use_case()
+    async def get_row(self, ctx: Context, identifier: str) -> MessageRow:
+        """Return a message."""
+        row = await self.ports.queries.message(ctx.tenant, normalize_id(identifier, _MESSAGE))
+        if row is None or not ctx.principal.sees(row["invoker"]):
+            raise missing(_MESSAGE)
+        self.ports.record_usage(ctx, "read", 1, agent=row["agent"], invoker=row["invoker"])
+        return row
+
+    @use_case()
+    async def slice_rows(self, ctx: Context, part: Slice) -> tuple[Sequence[MessageRow], int | None]:
+        """List or count messages by offset."""
+        return await read_slice(self.ports, ctx, part, self.ports.queries.messages, self.ports.queries.count_messages)
+
+    async def _read_last(self, tenant: str, wanted: Filter, last: int) -> list[MessageRow]:
+        """Return the last messages. More than a page holds are refused, because fewer would pass for all."""
+        step = ROWS_AT_ONCE
+        while True:
+            rows = await self.ports.queries.latest_messages(tenant, wanted, min(step, last))
+            if sum(map(measure_row, rows)) > PAGE_BYTES:
+                detail = f"last: these messages have more than {PAGE_BYTES} bytes; ask for fewer, or page by page"
+                raise ServiceError(Reason.TOO_LARGE, detail)
+            if step >= last or len(rows) < step:
+                return list(rows)
+            step *= 2
+
+
+def _make_target(ctx: Context, request: ConversationName) -> message.Conversation:
+    user = ctx.principal.require_user(request.user)
+    return message.Conversation(agent=request.agent, invoker=user, group=request.name)
+
+
+def _make_filter(target: message.Conversation) -> Filter:
+    return Filter(agent=target.agent, invoker=target.invoker, group=target.group)

@@ -1,0 +1,231 @@
+"""Add, read, change, erase, list and search memories.
+
+`user` is the person whom a memory is about, `agent` the agent that keeps it. A person's credential may omit the user,
+and cannot see other people's memories: their ids seem not to exist.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from mnemolog.domain.aggregates import memory
+from mnemolog.domain.ports.audit import AuditQuestion, NotAsked
+from mnemolog.domain.ports.queries import Filter, MemoryRow
+from mnemolog.domain.ports.search import FoundMemory, Ranked, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.storage import NOT_LOADED, Scope
+from mnemolog.domain.ports.usage import Action
+from mnemolog.domain.values.conditions import Condition, parse
+from mnemolog.domain.values.errors import Unavailable, Unready
+from mnemolog.domain.values.outcomes import Accepted, Reason
+from mnemolog.domain.values.schema import Json
+from mnemolog.service.context import Context
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument, missing, refused
+from mnemolog.service.memory_models import (
+    BatchProblem,
+    BatchResult,
+    Entries,
+    Entry,
+    EntryChange,
+    EntryId,
+    EntryQuery,
+    ExpectedEntry,
+    Hit,
+    Hits,
+    NewEntries,
+    NewEntry,
+    SearchRequest,
+    Version,
+    Versions,
+)
+from mnemolog.service.models import make_part
+from mnemolog.service.ownership import delete_owned, normalize_id, require_owner
+from mnemolog.service.paging import Slice, read_page, read_slice
+from mnemolog.service.use_case import UseCases, use_case
+
+_NOUN: Final = "memory"
+_PUBLIC_NAMES = {"content": "text", "invoker": "user"}
+
+
+class Memories(UseCases):
+    """The use cases of memories."""
+
+    @use_case()
+    async def add(self, ctx: Context, request: NewEntry) -> Entry:
+        """Add a memory, or replace the one with the same key."""
+        return Entry.from_row(await self.add_row(ctx, _make_command(ctx, request)))
+
+    @use_case()
+    async def add_many(self, ctx: Context, request: NewEntries) -> BatchResult:
+        """Add memories. Invalid input is refused as a whole; a conflict concerns its memory only."""
+        commands = [_make_command(ctx, new, "memories", index) for index, new in enumerate(request.memories)]
+        items: list[Entry | None] = []
+        problems: list[BatchProblem] = []
+        for index, result in enumerate(await self.ports.bus.send_many(ctx, commands)):
+            if isinstance(result, Accepted):
+                items.append(Entry.from_row(await self._load(ctx, result.facts[0].subject)))
+            else:
+                items.append(None)
+                problems.append({"index": index, **refused(result).to_problem()})
+        return BatchResult(items=items, problems=problems)
+
+    @use_case()
+    async def get(self, ctx: Context, request: EntryId) -> Entry:
+        """Return a memory."""
+        return Entry.from_row(await self.get_row(ctx, request.id))
+
+    @use_case()
+    async def update(self, ctx: Context, request: EntryChange) -> Entry:
+        """Replace a memory's text or metadata."""
+        change = make_part(memory.MemoryChange, request)
+        return Entry.from_row(await self.update_row(ctx, _make_target(request), change))
+
+    @use_case()
+    async def delete(self, ctx: Context, request: ExpectedEntry) -> None:
+        """Erase a memory with its history."""
+        target = _make_target(request)
+        await delete_owned(self.ports, ctx, _NOUN, target.memory, memory.DeleteMemory(target=target))
+
+    @use_case()
+    async def page(self, ctx: Context, request: EntryQuery) -> Entries:
+        """List memories by time of creation."""
+        user = ctx.principal.resolve_user(request.user)
+        wanted = Filter(agent=request.agent, invoker=user, key=request.key, where=parse_where(request.where))
+        rows, cursor = await read_page(self.ports.queries.memories, ctx.tenant, wanted, request.limit, request.after)
+        self.ports.record_usage(ctx, "list", len(rows), agent=request.agent, invoker=user)
+        return Entries(items=[Entry.from_row(row) for row in rows], next=cursor)
+
+    @use_case()
+    async def search(self, ctx: Context, request: SearchRequest) -> Hits:
+        """Search the memories that an agent keeps about a person, best first."""
+        scope = Scope(ctx.tenant, request.agent, ctx.principal.require_user(request.user))
+        if request.as_of is None:
+            found = await self._search_present(scope, request)
+        else:
+            found = await self._search_past(scope, request, request.as_of)
+        action: Action = "search" if request.as_of is None else "audit"
+        self.ports.record_usage(
+            ctx, action, len(found.hits), agent=scope.agent, invoker=scope.invoker, query=request.query
+        )
+        hits = [Hit.from_row(hit.memory, score=hit.score, similarity=hit.similarity) for hit in found.hits]
+        return Hits(items=hits, missing=found.waiting)
+
+    @use_case()
+    async def history(self, ctx: Context, request: EntryId) -> Versions:
+        """Return all versions of a memory, oldest first."""
+        row = await self._load(ctx, normalize_id(request.id, _NOUN))
+        facts = (await self.ports.audits.history(AuditQuestion(ctx.tenant, stream=row["id"])))["entries"]
+        self.ports.record_usage(ctx, "audit", len(facts), agent=row["agent"], invoker=row["invoker"], stream=row["id"])
+        text, items = "", []
+        for fact in facts:
+            changes = [one | {"field": _PUBLIC_NAMES.get(one["field"], one["field"])} for one in fact["changes"]]
+            text = next((change["after"] for change in changes if change["field"] == "text"), text)
+            items.append(
+                Version(version=fact["version"] + 1, time=fact["time"], actor=fact["actor"], text=text, changes=changes)
+            )
+        return Versions(items=items)
+
+    # ---- in terms of commands and rows, which SAP's format maps by itself --------------------------------------------
+
+    @use_case()
+    async def add_row(self, ctx: Context, command: memory.AddMemory | memory.PutMemory) -> MemoryRow:
+        """Add or replace a memory, and return it as it is now."""
+        ctx.principal.resolve_user(command.target.invoker)
+        fact = (await self.ports.bus.send(ctx, command, _NOUN)).facts[0]
+        ctx.replaced = fact.version > 0
+        return await self._load(ctx, fact.subject)
+
+    @use_case()
+    async def get_row(self, ctx: Context, identifier: str) -> MemoryRow:
+        """Return a memory."""
+        row = await self._load(ctx, normalize_id(identifier, _NOUN))
+        self.ports.record_usage(ctx, "read", 1, agent=row["agent"], invoker=row["invoker"])
+        return row
+
+    @use_case()
+    async def update_row(self, ctx: Context, target: memory.MemoryTarget, change: memory.MemoryChange) -> MemoryRow:
+        """Change a memory, and return it as it is now."""
+        await require_owner(self.ports, ctx, _NOUN, target.memory)
+        await self.ports.bus.send(ctx, memory.UpdateMemory(target=target, parts=(change,)), _NOUN)
+        return await self._load(ctx, target.memory)
+
+    @use_case()
+    async def slice_rows(self, ctx: Context, part: Slice) -> tuple[Sequence[MemoryRow], int | None]:
+        """List or count memories by offset."""
+        return await read_slice(self.ports, ctx, part, self.ports.queries.memories, self.ports.queries.count_memories)
+
+    @use_case()
+    async def search_rows(
+        self, ctx: Context, agent: str, user: str, query: str, threshold: float, top: int
+    ) -> Sequence[FoundMemory]:
+        """Search by meaning alone. Somebody whom the caller may not see seems to have no memories."""
+        if not ctx.principal.sees(user):
+            return []
+        try:
+            found = await self.ports.search.search(Scope(ctx.tenant, agent, user), query, threshold, top)
+        except Unready as error:
+            raise ServiceError(Failure.AWAY, f"search is not ready, see /health/ready: {error}") from None
+        except Unavailable:
+            detail = "the search index is away or has not come to the last change of this scope; search again shortly"
+            raise ServiceError(Failure.AWAY, detail) from None
+        self.ports.record_usage(ctx, "search", len(found), agent=agent, invoker=user, query=query)
+        return found
+
+    async def _load(self, ctx: Context, identifier: str) -> MemoryRow:
+        row = await self.ports.queries.memory(ctx.tenant, identifier)
+        if row is None or not ctx.principal.sees(row["invoker"]):
+            raise missing(_NOUN)
+        return row
+
+    async def _search_present(self, scope: Scope, request: SearchRequest) -> SearchAnswer:
+        """Raises ServiceError if search is unavailable, or if a strict search cannot cover all memories."""
+        if request.mode == "words" and request.threshold is not None:
+            detail = "is a least similarity, which a search by words alone does not know: leave one of them"
+            raise invalid_argument(detail, "threshold")
+        where, strict = parse_where(request.where), request.strict is not False
+        question = SearchQuestion(request.query, request.mode, where, request.threshold, request.limit, strict=strict)
+        try:
+            return await self.ports.search.find(scope, question)
+        except (Unavailable, TimeoutError):
+            reasons = await self.ports.ready()
+        if request.strict is None and "search" not in reasons:
+            return await self.ports.search.find(scope, replace(question, strict=False))
+        detail = reasons.get("search", "the search index has not come to the last change of these memories yet")
+        if detail.startswith(NOT_LOADED):  # clients that wait for a while need not begin to
+            raise ServiceError(Failure.AWAY, detail, retry_after=3_600)
+        raise ServiceError(Failure.AWAY, f"{detail}; search again shortly, or for words only", retry_after=1)
+
+    async def _search_past(self, scope: Scope, request: SearchRequest, as_of: str) -> SearchAnswer:
+        """Search by meaning. Memories that have been erased since are missing."""
+        if request.where is not None or request.mode == "words":
+            detail = "is a search by meaning in all memories of that time: leave out `where` and `mode`"
+            raise invalid_argument(detail, "as_of")
+        try:
+            found = await self.ports.audits.find(scope, request.query, request.threshold or 0.0, request.limit, as_of)
+        except NotAsked as error:
+            raise ServiceError(Reason.INVALID, str(error).replace("asOf", "as_of")) from None
+        return SearchAnswer([Ranked(row, similarity, similarity) for row, similarity in found])
+
+
+def parse_where(where: Json | None) -> Condition | None:
+    """Return the condition on the metadata. Raises ServiceError if it is invalid."""
+    try:
+        return None if where is None else parse(where)
+    except ValueError as error:
+        raise invalid_argument(str(error), "where") from None
+
+
+def _make_command(ctx: Context, new: NewEntry, *at: str | int) -> memory.AddMemory | memory.PutMemory:
+    """Return the command that adds a memory; `at` is its place in the request."""
+    user, part = ctx.principal.require_user(new.user, *at), make_part(memory.NewMemory, new)
+    if new.key is not None:
+        return memory.PutMemory(target=make_part(memory.Keyed, new, agent=new.agent, invoker=user), parts=(part,))
+    if new.expected is not None:
+        detail = "is for memories with a key: give one, or change the memory by its id"
+        raise invalid_argument(detail, *at, "expected")
+    return memory.AddMemory(target=memory.Owner(agent=new.agent, invoker=user), parts=(part,))
+
+
+def _make_target(request: ExpectedEntry) -> memory.MemoryTarget:
+    return make_part(memory.MemoryTarget, request, memory=normalize_id(request.id, _NOUN))

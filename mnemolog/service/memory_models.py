@@ -1,0 +1,193 @@
+"""Requests and results about memories. A result's `title` is the published name of its schema."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, NotRequired, Self
+
+from pydantic import Field, model_validator
+from typing_extensions import TypedDict
+
+from mnemolog.domain.ports.queries import MemoryRow
+from mnemolog.domain.ports.search import Mode
+from mnemolog.domain.values.rules import BATCH_LIMIT
+from mnemolog.domain.values.schema import Instant, Json
+from mnemolog.domain.values.times import to_text
+from mnemolog.service.errors import ProblemDetails
+from mnemolog.service.models import (
+    DEFAULT_AGENT,
+    Agent,
+    AnyAgent,
+    Identifier,
+    RequestModel,
+    ResultModel,
+    Text,
+    Timestamp,
+    User,
+    parse_metadata,
+)
+from mnemolog.service.paging import DEFAULT_LIMIT, Cursor, Limit
+
+Key = Annotated[Identifier | None, Field(description="the caller's own name for the memory")]
+Expected = Annotated[int | None, Field(ge=0, description="the version that the caller has read, 0 for none")]
+Where = Annotated[Json | None, Field(description='what the metadata must say, in JSON: `{"topic": "ui"}`')]
+
+
+class NewEntry(RequestModel):
+    """A memory to keep; it replaces the one with the same `key`. `created` is when the fact was first known."""
+
+    user: User = None
+    agent: Agent = DEFAULT_AGENT
+    key: Key = None
+    expected: Expected = None
+    text: Text
+    metadata: Json | None = None
+    created: Instant | None = None
+
+
+class NewEntries(RequestModel):
+    """Memories to keep."""
+
+    memories: Annotated[list[NewEntry], Field(min_length=1, max_length=BATCH_LIMIT)]
+
+
+class EntryId(RequestModel):
+    """A memory by its id."""
+
+    id: str
+
+
+class ExpectedEntry(EntryId):
+    """A memory, if it still has the `expected` version."""
+
+    expected: Expected = None
+
+
+class EntryChange(ExpectedEntry):
+    """What to replace; a missing field stays as it is."""
+
+    text: Text = Field(default_factory=str)
+    metadata: Json | None = None
+
+    @model_validator(mode="after")
+    def _require_change(self) -> Self:
+        if self.model_fields_set <= {"id", "expected"}:
+            message = "give text or metadata to change"
+            raise ValueError(message)
+        return self
+
+
+class EntryQuery(RequestModel):
+    """Which memories to list."""
+
+    user: User = None
+    agent: AnyAgent = None
+    key: Key = None
+    where: Where = None
+    limit: Limit = DEFAULT_LIMIT
+    after: Cursor = None
+
+
+class SearchRequest(RequestModel):
+    """What to search for, and in whose memories. `as_of` searches them as they were at that time.
+
+    The search waits for memories that are not in the index yet. If that takes too long, it counts them as missing; a
+    `strict` search is refused instead. If `strict` is false, it hardly waits.
+    """
+
+    agent: Agent = DEFAULT_AGENT
+    user: User = None
+    query: Annotated[str, Field(min_length=1, max_length=5_000)]
+    limit: Annotated[int, Field(ge=1, le=100)] = 10
+    threshold: Annotated[float, Field(ge=0, le=1)] | None = None
+    where: Where = None
+    mode: Mode = "both"
+    strict: bool | None = None
+    as_of: str | None = None
+
+
+class Entry(ResultModel):
+    """A memory. `version` starts with 1 and rises with each write."""
+
+    id: str
+    text: str
+    user: str
+    agent: str
+    key: str | None
+    metadata: Json
+    created: Timestamp
+    updated: Timestamp
+    version: int
+
+    @classmethod
+    def from_row(cls, row: MemoryRow, **more: Any) -> Self:
+        """Return the memory in a row of the views, present or past. `more` are the fields of a subclass."""
+        return cls(
+            id=row["id"],
+            text=row["content"],
+            user=row["invoker"],
+            agent=row["agent"],
+            key=row.get("key"),
+            metadata=parse_metadata(row["metadata"]),
+            created=to_text(row.get("known", row["created"])),
+            updated=to_text(row["updated"]),
+            version=max(row["text_version"], row.get("touched", 0)) + 1,
+            **more,
+        )
+
+
+class Entries(ResultModel):
+    """A page of memories. There are more as long as `next` is set, even after a page shorter than the limit."""
+
+    items: list[Entry]
+    next: str | None
+
+
+class BatchProblem(ProblemDetails):
+    """Why the memory at `index` of a batch was refused."""
+
+    index: int
+
+
+class BatchResult(ResultModel, title="Added"):
+    """The memories of a batch. Those that were refused are null, and `problems` says why."""
+
+    items: list[Entry | None]
+    problems: list[BatchProblem]
+
+
+class Hit(Entry):
+    """A search result. `score` ranks the results of one search; `similarity` is null if only words were compared."""
+
+    score: float
+    similarity: float | None
+
+
+class Hits(ResultModel):
+    """Search results, best first. `missing` is the number of memories that are not in the index yet."""
+
+    items: list[Hit]
+    missing: int
+
+
+class FieldChange(TypedDict):
+    """A changed field, without `before` if it is new, without `after` if it was removed."""
+
+    field: str
+    before: NotRequired[Any]
+    after: NotRequired[Any]
+
+
+class Version(ResultModel, title="Past"):
+    """A memory after one write."""
+
+    version: int
+    time: Timestamp | None
+    actor: str | None
+    text: str
+    changes: list[FieldChange]
+
+
+class Versions(ResultModel):
+    """All versions of a memory, oldest first."""
+
+    items: list[Version]

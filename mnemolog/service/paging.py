@@ -1,0 +1,100 @@
+"""Read memories and messages in pages, which are limited by their number and by their bytes."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from typing import Annotated, NamedTuple, TypeVar
+
+from pydantic import Field
+
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd
+from mnemolog.domain.values.ids import parse_id
+from mnemolog.service.context import Context
+from mnemolog.service.errors import invalid_argument
+from mnemolog.service.ports import Ports
+
+DEFAULT_LIMIT, MAX_LIMIT = 50, 1_000
+PAGE_BYTES = 8 << 20
+"""The most text and metadata in a page."""
+ROWS_AT_ONCE = 64
+"""How many rows are read before their size is looked at; each may have a megabyte."""
+Limit = Annotated[int, Field(ge=1, le=MAX_LIMIT, description="how many at most")]
+Cursor = Annotated[str | None, Field(description="`next` of the previous page")]
+Row = TypeVar("Row", MemoryRow, MessageRow)
+ReadRows = Callable[[str, Filter, int, int | None, PageEnd | None], Awaitable[Sequence[Row]]]
+_CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")
+
+
+def parse_cursor(text: str | None) -> PageEnd | None:
+    """Return the end of the previous page. Raises ServiceError."""
+    if text is None:
+        return None
+    found = _CURSOR.fullmatch(text)
+    if found is None or parse_id(found[2]) != found[2]:
+        detail = "must be what `next` said in the page before"
+        raise invalid_argument(detail, "after")
+    return PageEnd(int(found[1]), found[2])
+
+
+def format_cursor(row: MemoryRow | MessageRow) -> str:
+    """Return the cursor for what follows a row."""
+    return f"{row['created']}.{row['id']}"
+
+
+def measure_row(row: MemoryRow | MessageRow) -> int:
+    """Return the bytes of a row's text and metadata."""
+    return len(row["content"].encode()) + len((row["metadata"] or "").encode())
+
+
+async def read_page(
+    read: ReadRows[Row], tenant: str, wanted: Filter, limit: int, cursor: str | None
+) -> tuple[list[Row], str | None]:
+    """Return the rows of a page, and the cursor of the next one if there are more."""
+    rows: list[Row] = []
+    after, size = parse_cursor(cursor), 0
+    while True:
+        count = min(limit + 1 - len(rows), ROWS_AT_ONCE)
+        found = await read(tenant, wanted, 0, count, after)
+        for row in found:
+            size += measure_row(row)
+            if len(rows) == limit or (rows and size > PAGE_BYTES):
+                return rows, format_cursor(rows[-1])
+            rows.append(row)
+        if len(found) < count:
+            return rows, None
+        after = PageEnd(rows[-1]["created"], rows[-1]["id"])
+
+
+class Slice(NamedTuple):
+    """Rows by offset, as OData asks for them. `wanted` is None if nothing can match; no `top` means all."""
+
+    wanted: Filter | None
+    skip: int
+    top: int | None
+    with_total: bool
+
+
+async def read_slice(
+    ports: Ports, ctx: Context, part: Slice, read: ReadRows[Row], count: Callable[[str, Filter], Awaitable[int]]
+) -> tuple[Sequence[Row], int | None]:
+    """Return the rows that the caller may see, and their total if it is wanted. A `top` of 0 only counts."""
+    wanted, skip, top, with_total = part
+    user = ctx.principal.user
+    if wanted is not None and user is not None:
+        wanted = replace(wanted, invoker=user) if wanted.invoker in {None, user} else None
+    if wanted is None:
+        return [], 0 if with_total else None
+    rows = await read(ctx.tenant, wanted, skip, top, None) if top != 0 else []
+    total = None
+    if with_total and top != 0 and len(rows) < (top or math.inf) and (rows or not skip):
+        total = skip + len(rows)  # the list ends here; a new count could differ by now
+    elif with_total:
+        total = await count(ctx.tenant, wanted)
+    if top == 0 and total is not None:
+        ports.record_usage(ctx, "count", total, agent=wanted.agent, invoker=wanted.invoker)
+    else:
+        ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
+    return rows, total

@@ -1,0 +1,59 @@
+"""Call a use case with bytes in and bytes out, so that the call can cross threads and processes."""
+
+from __future__ import annotations
+
+import logging
+import traceback
+from typing import NamedTuple
+
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.errors import Edited, Unavailable
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.rules import COMMAND_LIMIT
+from mnemolog.service.context import Context
+from mnemolog.service.errors import Failure, ServiceError
+from mnemolog.service.models import dump_result, parse_json_object
+from mnemolog.service.services import Services
+
+logger = logging.getLogger("mnemolog.gateway")  # operators know the errors of all calls by this name
+_AWAY = "what answers this is away, being rebuilt or behind; try again shortly"
+_EDITED = "a part of this was edited in the database, past the server, and is not shown; /health/ready says what to do"
+
+
+class Reply(NamedTuple):
+    """The result as JSON, or the problem (RFC 9457) with its status. `retry_after` is in seconds."""
+
+    status: int
+    body: bytes
+    retry_after: int | None = None
+
+
+async def answer_call(services: Services, ctx: Context, operation: str, arguments: bytes) -> Reply:
+    """Run a use case by its name with a JSON object of arguments. Every error becomes a reply."""
+    ctx.request_bytes = len(arguments)
+    if len(arguments) > COMMAND_LIMIT:
+        error = ServiceError(Reason.TOO_LARGE, f"the call is longer than {COMMAND_LIMIT} bytes; send less at once")
+    else:
+        try:
+            return Reply(200, dump_result(await services.call(ctx, operation, parse_json_object(arguments))))
+        except Exception as cause:  # noqa: BLE001 -- the caller gets an answer in any case
+            error = explain_error(cause, operation, ctx.command_id)
+    problem = error.to_problem()
+    return Reply(problem["status"], canonical_json.dumps(problem), error.retry_after)
+
+
+def explain_error(error: Exception, operation: str, command_id: str | None = None) -> ServiceError:
+    """Return what to tell the caller about an error, and log it unless it is a refusal."""
+    if isinstance(error, ServiceError):
+        return error
+    if not isinstance(error, Unavailable):
+        # The message may contain a caller's text, so only the type and the place are logged.
+        logger.error(
+            "%s in %s:\n%s", type(error).__name__, operation, "".join(traceback.format_tb(error.__traceback__))
+        )
+        return ServiceError(Failure.BROKEN, "something went wrong on the server; its log names the place")
+    logger.warning("%s cannot be answered now: %s", operation, error)
+    if command_id is None:
+        return ServiceError(Failure.AWAY, _EDITED if isinstance(error, Edited) else _AWAY)
+    detail = f"command {command_id} was accepted, but reads cannot show it now; do not repeat it, read again shortly"
+    return ServiceError(Failure.LATE, detail)

@@ -1,0 +1,44 @@
+"""Find the argument that a caller meant by a name that we do not know."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Sequence
+
+_LONGEST = 40
+_SYNONYMS = (
+    {"user", "userid", "username", "uid", "person", "personid", "owner", "invoker", "invokerid"},
+    {"agent", "agentid", "agentname", "assistant", "assistantid"},
+    {"text", "content", "memory"},
+    {"query", "q", "search", "question"},
+    {"limit", "top", "topk", "k", "n", "max", "maxresults", "size", "pagesize", "perpage"},
+    {"last", "lastn", "latest", "tail"},
+    {"where", "filter", "filters", "metadata"},
+    {"after", "cursor", "next", "pagetoken", "offset", "skip", "page"},
+    {"expected", "version", "expectedversion"},
+    {"created", "createdat"},
+)
+"""What memory services call the same thing."""
+
+
+def normalize_name(name: str) -> str:
+    """Return a name without case, separators and what follows a dot or bracket: `User-ID` and `user_id[]` are one."""
+    return re.sub(r"[.\[].*|[\W_]", "", name[:_LONGEST].lower())
+
+
+def guess_name(name: str, known: Sequence[str]) -> str | None:
+    """Return the known name of which `name` is another spelling, a synonym or a typo."""
+    plain, by_plain = normalize_name(name), {normalize_name(one): one for one in known}
+    if plain in by_plain:
+        return by_plain[plain]
+    synonyms = [one for group in _SYNONYMS if plain in group for one in by_plain if one in group]
+    found = synonyms or difflib.get_close_matches(plain, by_plain, n=1, cutoff=0.75)
+    return by_plain[found[0]] if found else None
+
+
+def describe_unknown(noun: str, name: str, known: Sequence[str]) -> str:
+    """Return the message for a field or parameter that does not exist."""
+    meant = guess_name(name, known)
+    hint = f" (did you mean `{meant}`?)" if meant else ""
+    return f"there is no such {noun}; there are {', '.join(known) or 'none'}{hint}"
