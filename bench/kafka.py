@@ -31,7 +31,7 @@ from mnemolog.domain.aggregates.session_commands import (
 from mnemolog.domain.aggregates.space import ByUser, CreateSpace, NewSpace
 from mnemolog.domain.values.records import START, CommandRecord, FactRecord, OutcomeRecord, Position, Transaction
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.distributed.clients import cluster, prepare_client
+from mnemolog.runtime.distributed.clients import cluster
 from mnemolog.runtime.process import setup
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
@@ -50,7 +50,6 @@ _SEQUENCED = "single-event commands sequenced per second"
 
 async def measure(servers: str, folder: Path) -> dict[str, float]:
     """Return figures by name."""
-    prepare_client()
     settings = Settings(kafka=servers, topic_prefix=f"bench-{uuid.uuid4().hex[:8]}.")
     make = argparse.Namespace(verb="create", replication=0, min_insync=0, json=False)
     await topics.run(settings, make, sys.stderr.write)

@@ -35,7 +35,6 @@ from mnemolog.domain.ports.audit import silent
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.distributed.clients import prepare_client
 from mnemolog.runtime.distributed.rebuild import filled
 from mnemolog.runtime.process import setup
 from mnemolog.runtime.process.pool import processes
@@ -63,7 +62,6 @@ _EVENTS = 200
 
 def kafka_scale(folder: Path, facts: int = _FACTS) -> dict[str, float]:
     """Return figures per second and in milliseconds."""
-    prepare_client()
     (folder / "broker").mkdir(parents=True)
     broker, redis = Broker(folder / "broker"), RedisServer()
     broker.start()

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
-from mnemolog.runtime.distributed.clients import prepare_client
 from mnemolog.runtime.process.server_process import run
 from tests import brokers, qdrants, servers_redis
 from tests.secured import Secured, started
@@ -44,14 +43,12 @@ def exported_models(pytestconfig: pytest.Config) -> Path:
 @pytest.fixture(scope="session")
 def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[brokers.Kafka]:
     """Return the one Kafka of the whole run, its clients set up as the workers' are."""
-    prepare_client()
     yield from brokers.kafka(tmp_path_factory.mktemp("kafka"))
 
 
 @pytest.fixture(scope="session")
 def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
     """Return the one Kafka and the one Redis of the whole run that let nobody in without TLS and a login."""
-    prepare_client()
     with started(tmp_path_factory.mktemp("secured")) as both:
         yield both
 

@@ -29,7 +29,7 @@ from mnemolog.cli.terminal.options import as_json, sub, verbs
 from mnemolog.domain.ports.usage import UsageWanted
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
-from mnemolog.runtime.distributed.clients import cluster, prepare_client
+from mnemolog.runtime.distributed.clients import cluster
 from mnemolog.runtime.distributed.topic_settings import IN_SYNC, TopicSpec, advice, differences, wanted
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
@@ -127,7 +127,7 @@ def _check(
     if as_json:
         say(json.dumps({"differences": said, "advice": better}, indent=2) + "\n")
     else:
-        say("".join(f"{line}\n" for line in said) or f"{len(declared)} topics are as declared\n")
+        say("".join(f"{line}\n" for line in said) or f"{len(there)} topics are as declared\n")
         say("".join(f"{line}\n" for line in better))
     return 1 if said else 0
 
@@ -159,7 +159,6 @@ def _shown(topic: TopicSpec, there: ExistingTopic | None) -> dict[str, Any]:
 
 def repartition(settings: Settings, options: argparse.Namespace) -> int:
     """Copy the log to new topics; return the exit code."""
-    prepare_client()
     fresh = replace(settings, partitions=_number(options.to_partitions), topic_prefix=options.to_prefix)
     old, new = cluster(settings), cluster(fresh)
     if old.prefix == new.prefix:

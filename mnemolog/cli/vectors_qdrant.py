@@ -19,7 +19,7 @@ from mnemolog.projections.qdrant_index.index import EXACT_UP_TO
 from mnemolog.projections.qdrant_index.migration import IndexedModel, Migrated, Migration
 from mnemolog.projections.qdrant_index.recall import recalls
 from mnemolog.projections.redis_store.store import RedisStore
-from mnemolog.runtime.distributed.clients import app_name, cluster, prepare_client, store
+from mnemolog.runtime.distributed.clients import app_name, cluster, store
 from mnemolog.runtime.distributed.qdrant import connected
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.search.model import load_embedder, load_indexed
@@ -62,7 +62,6 @@ async def _model(settings: Settings, name: str, client: AsyncQdrantClient) -> In
 
 @asynccontextmanager
 async def _followed(settings: Settings) -> AsyncIterator[tuple[KafkaLog, RedisStore]]:
-    prepare_client()
     log, views = KafkaLog(cluster(settings)), store(settings)
     try:
         await log.start()

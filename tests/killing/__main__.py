@@ -13,7 +13,6 @@ import time
 from pathlib import Path
 
 from deploy.stack.kafka import Broker
-from mnemolog.runtime.distributed.clients import prepare_client
 from tests import qdrants
 from tests.brokers import Kafka
 from tests.killing.matrix import ACTS, NEEDS_QDRANT, strike
@@ -31,7 +30,6 @@ def main() -> int:
     parser.add_argument("--rate", type=int, default=220, help="commands a second that are published meanwhile")
     parser.add_argument("--only", choices=ACTS, action="append", help="one kind of kill; may be repeated")
     options = parser.parse_args()
-    prepare_client()
     with tempfile.TemporaryDirectory(prefix="mnemolog-kill-") as base:
         folder = Path(base)
         (folder / "broker").mkdir()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, RecordsToDelete
+from aiokafka.consumer import fetcher
 
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.errors import Fenced, Malformed, Unavailable
@@ -456,3 +458,32 @@ def test_views_are_soon_known_to_be_up_to_date(kafka: Kafka, tmp_path: Path) -> 
         await log.close()
 
     asyncio.run(projected())
+
+
+def test_scattered_reads_fetch_little_and_leave_nothing(cluster, monkeypatch):
+    fetched = []
+    parse = fetcher.MemoryRecords
+    monkeypatch.setattr(fetcher, "MemoryRecords", lambda raw: fetched.append(len(raw)) or parse(raw))
+
+    async def read():
+        log = KafkaLog(cluster)
+        await log.take(0)
+        facts = tuple(FactRecord(str(n), {}, bytes(1_000)) for n in range(4_000))
+        await log.commit(0, Transaction(Position(0, 1), "c", control=False, facts=facts))
+        for offset in range(0, 4_000, 200):
+            for near in (offset, offset + 2):
+                assert [fact.key for fact in await log.facts(0, near, 1)] == [str(near)]
+        assert sum(fetched) < 25 * 65_536
+        for _ in range(5):  # each round abandons what was fetched ahead
+            await log.facts(0, 0, 500)
+            await log.facts(0, 500, 1_000)
+            await log.end(0)
+        assert sum(type(one) is fetcher.PartitionRecords for one in gc.get_objects()) <= 1
+        await log.close()
+
+    gc.collect()
+    gc.disable()
+    try:
+        asyncio.run(read())
+    finally:
+        gc.enable()

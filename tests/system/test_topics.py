@@ -14,7 +14,6 @@ from aiokafka.protocol.metadata import MetadataRequest
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import TOPICS
-from mnemolog.runtime.distributed.clients import prepare_client
 from mnemolog.runtime.settings.settings import BadConfiguration
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
@@ -35,7 +34,7 @@ def test_what_create_makes_is_as_declared(kafka: Kafka, prefix: str) -> None:
     assert (code, said.count("is missing")) == (1, len(TOPICS))
     code, said = kafka.command("create", partitions=2, prefix=prefix)
     assert (code, said.count("created")) == (0, len(TOPICS))
-    assert kafka.command("check", partitions=2, prefix=prefix) == (0, "5 topics are as declared\n")
+    assert kafka.command("check", partitions=2, prefix=prefix) == (0, "6 topics are as declared\n")
     code, said = kafka.command("create", partitions=2, prefix=prefix)
     assert (code, said.count("is there, as declared")) == (0, len(TOPICS))
 
@@ -157,11 +156,3 @@ def test_the_command_line_reads_options_and_variables(
     assert shown[f"{prefix}memory.facts"]["settings"]["cleanup.policy"] == "compact"
     assert main(["topics", "show", "--kafka", "127.0.0.1:1"]) == 1
     assert "127.0.0.1:1" in capsys.readouterr().err
-
-
-def test_the_client_still_has_the_constant_that_makes_transactions_fast() -> None:
-    """It is no setting: a later version of the client may have it no more."""
-    from aiokafka.producer import sender
-
-    prepare_client()
-    assert sender.BACKOFF_OVERRIDE == 0.001

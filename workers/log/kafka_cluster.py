@@ -14,10 +14,11 @@ from aiokafka.cluster import ClusterMetadata
 from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.topics import LARGEST_REQUEST
+from mnemolog.workers.log.kafka_patches import patch_aiokafka
 
 _PATIENCE = 5.0
 """Seconds that closing a client may take. Without a limit, it would wait for an unreachable broker."""
-_BATCH = 1 << 20
+FETCH_BYTES = 1 << 20
 _LOOK = 200
 """Milliseconds after which a consumer looks by itself for what to fetch; it is also woken."""
 _ANSWER = 5_000
@@ -49,6 +50,10 @@ class Cluster:
     poll: float = 0.05
     options: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
+    def __post_init__(self) -> None:
+        """Prepare the client library."""
+        patch_aiokafka()
+
     def following(self) -> Cluster:
         """Return the settings for clients that follow topics all the time: long waits let them idle.
 
@@ -74,23 +79,27 @@ class Cluster:
         """Return the transactional id of a partition's sequencer. Only the newest process that uses it can write."""
         return f"{self.prefix}mnemolog.sequencer.{partition}"
 
-    def consumer(self) -> AIOKafkaConsumer:
-        """Return a consumer of committed records that joins no group and starts only at explicit offsets."""
+    def group(self, name: str) -> str:
+        """Return the full name of a consumer group in this cluster."""
+        return f"{self.prefix}mnemolog.{name}"
+
+    def consumer(self, *, group: str | None = None, isolation: str = "read_committed") -> AIOKafkaConsumer:
+        """Return a consumer that starts only at explicit offsets. It may commit offsets for `group`, but joins none."""
         return with_timeout(
             AIOKafkaConsumer(
                 bootstrap_servers=self.known,
-                group_id=None,
+                group_id=group and self.group(group),
                 enable_auto_commit=False,
                 auto_offset_reset="none",
-                isolation_level="read_committed",
+                isolation_level=isolation,
                 fetch_max_wait_ms=self.fetch_wait,
                 consumer_timeout_ms=max(self.fetch_wait, _LOOK),
-                max_partition_fetch_bytes=_BATCH,
+                max_partition_fetch_bytes=FETCH_BYTES,
                 **self.options,
             )
         )
 
-    def producer(self, **settings: Any) -> AIOKafkaProducer:
+    def producer(self, batch_bytes: int = FETCH_BYTES, **settings: Any) -> AIOKafkaProducer:
         """Return an idempotent producer that waits for all in-sync replicas and sends at once."""
         return with_timeout(
             AIOKafkaProducer(
@@ -98,7 +107,7 @@ class Cluster:
                 enable_idempotence=True,
                 acks="all",
                 linger_ms=0,
-                max_batch_size=_BATCH,
+                max_batch_size=batch_bytes,
                 max_request_size=LARGEST_REQUEST,
                 **self.options,
                 **settings,

@@ -7,26 +7,39 @@
 3. After records comes their transaction's marker. The next read, and the next after `known_end` has grown, return
    nothing as soon as they have passed it. So it is soon known that views are up to date.
 4. Between reads at the end, fetching is paused, so an idle partition costs nothing.
+5. A fetch is as large as the read's limit suggests, and at least one of the writer's batches. A read that moves forward
+   within the fetched records fetches nothing. Only large, consecutive reads fetch ahead.
+6. Large pages are handed out one at a time in an event loop. Callers work on a page without a pause, and with a backlog
+   in many partitions, connections would otherwise time out before the loop attends to them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
+from bisect import bisect_left
 from collections.abc import Sequence
+from weakref import WeakValueDictionary
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.errors import KafkaError, OffsetOutOfRangeError
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.records import full
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.domain.values.records import full, page_of
+from mnemolog.workers.log.kafka_cluster import FETCH_BYTES, Cluster, let_go
 from mnemolog.workers.log.kafka_records import Fetched
 
 _MARKER, _MARKER_LOOK = 0.5, 0.02
 """Seconds in which a marker should follow its records, and between looks for it."""
 _SILENCE = 30.0
 """Seconds that a read waits for an answer of the broker."""
+_RECORD_BYTES = 2_100
+"""What is fetched at first for each record that a read asks for."""
+_FRESH = 5.0
+"""Seconds for which fetched records are used again: the broker may have deleted them since."""
+_LARGE_PAGE = 32 << 10
+_BETWEEN_TURNS = 0.001
+_turns: WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakValueDictionary()
 
 
 class Reader:
@@ -38,14 +51,17 @@ class Reader:
         self._at = TopicPartition(cluster.topic(topic), partition)
         self._consumer: AIOKafkaConsumer | None = None
         self._lock = asyncio.Lock()
-        self._next = -1
+        self._fetched: list[Fetched] = []
+        self._fetched_at = 0.0
+        self._start = self._next = -1
+        """Where the previous read began and ended."""
         self._unmarked, self._known_end = False, 0
         """Whether the previous read returned records, and which end its caller knew of."""
 
     async def read(self, start: int, limit: int, known_end: int = 0) -> Sequence[Fetched]:
         """Return at most `limit` records from offset `start` on; wait a little if there are none. Raises Unavailable.
 
-        1. Seek, unless the previous read ended at `start`.
+        1. Seek, unless the previous read ended at `start`, or has fetched all that is asked for.
         2. Collect records until there are enough, or until the position has reached both `known_end` and the end in the
            broker's latest answer.
         3. At the end without a record, wait for one up to `poll` seconds; in any case wait for an answer.
@@ -53,12 +69,16 @@ class Reader:
         async with self._lock:
             try:
                 try:
-                    return await self._read(start, limit, known_end)
+                    page = await self._read(start, limit, known_end)
                 except OffsetOutOfRangeError:
-                    return await self._from_another(start, limit, known_end)
+                    page = await self._from_another(start, limit, known_end)
             except KafkaError as error:
                 message = f"{self._at.topic} partition {self._at.partition} cannot be read: {error!r}"
                 raise Unavailable(message) from error
+        if sum(len(record.value or b"") for record in page) > _LARGE_PAGE:
+            async with _turns.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
+                await asyncio.sleep(_BETWEEN_TURNS)
+        return page
 
     async def close(self) -> None:
         """Close the consumer."""
@@ -75,19 +95,28 @@ class Reader:
 
     async def _read(self, start: int, limit: int, known_end: int) -> Sequence[Fetched]:
         consumer = await self._open()
-        if start != self._next:
-            consumer.seek(self._at, start)
-        self._next = -1  # unless this read ends well
-        consumer.resume(self._at)
         begun = time.monotonic()
+        records = self._fetched[bisect_left(self._fetched, start, key=lambda record: record.offset) :]
+        # Whoever repeats a read wants to know what the broker has now.
+        consecutive = start == self._next or (start > self._start and full(records, limit))
+        if not consecutive or (records and begun - self._fetched_at > _FRESH):
+            records = []
+            consumer.seek(self._at, start)
+        self._fetched, self._start, self._next = [], start, -1  # unless this read ends well
+        reused = bool(records)  # they may reach the end: then there is nothing to wait for
+        size = limit * _RECORD_BYTES
         before = consumer.last_poll_timestamp(self._at)
-        records: list[Fetched] = []
         marker, self._known_end = self._unmarked or known_end > self._known_end, known_end
         while not full(records, limit):
             near = marker and time.monotonic() - begun < _MARKER
             wait = round(min(self._cluster.poll, _MARKER_LOOK if near else _SILENCE) * 1_000)
-            found = await consumer.getmany(self._at, timeout_ms=wait, max_records=limit - len(records))
-            records += found.get(self._at, ())
+            consumer._fetcher._max_partition_fetch_bytes = min(size, FETCH_BYTES)  # noqa: SLF001 -- it has no setter
+            consumer.resume(self._at)
+            found = await consumer.getmany(self._at, timeout_ms=0 if reused else wait)
+            reused, size = False, min(2 * size, FETCH_BYTES)
+            if found:
+                records += found[self._at]
+                self._fetched_at = time.monotonic()
             waited, position = time.monotonic() - begun, await consumer.position(self._at)
             answered = waited >= self._cluster.poll and consumer.last_poll_timestamp(self._at) != before
             if records or answered or (near and position > start):
@@ -100,8 +129,11 @@ class Reader:
             elif waited > _SILENCE:
                 message = f"{self._at.topic} partition {self._at.partition} has not answered for {_SILENCE:.0f} s"
                 raise Unavailable(message)
-        self._next, self._unmarked = records[-1].offset + 1 if records else start, bool(records)
-        return records
+        if not consecutive or limit * _RECORD_BYTES < FETCH_BYTES:
+            consumer.pause(self._at)
+        page = page_of(records, limit)
+        self._fetched, self._next, self._unmarked = records, page[-1].offset + 1 if page else start, bool(page)
+        return page
 
     async def _from_another(self, start: int, limit: int, known_end: int) -> Sequence[Fetched]:
         """Read from the first offset that the log still has, if that is after `start`.

@@ -17,11 +17,11 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import KafkaError, TopicAuthorizationFailedError, for_code
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.topics import COMMANDS, FACTS, TOPICS
+from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, TOPICS
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 
 _log = logging.getLogger(__name__)
-_TRUTH = frozenset({COMMANDS, FACTS})
+_TRUTH = frozenset({COMMANDS, FACTS, INBOX})
 
 
 @dataclass(frozen=True, slots=True)

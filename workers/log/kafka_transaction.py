@@ -33,6 +33,8 @@ _REFUSALS = (KafkaError, IllegalOperation, AssertionError)
 """Errors of a failed transaction. The last two mean that the producer had failed before the call."""
 _OPENING = 40.0
 """Seconds to wait. The broker needs less to abort the transaction of a producer that is gone."""
+_BATCH_BYTES = 64 << 10
+"""A broker sends whole batches, so this is what reading a single fact costs."""
 _TIMEOUT = 30_000
 """Milliseconds after which the broker aborts the transaction of a dead producer. Readers wait until then."""
 
@@ -49,7 +51,9 @@ class Writer:
     async def open(self) -> None:
         """Connect, and fence the previous sequencer. Raises Unavailable."""
         producer = self._cluster.producer(
-            transactional_id=self._cluster.transactional_id(self._partition), transaction_timeout_ms=_TIMEOUT
+            _BATCH_BYTES,
+            transactional_id=self._cluster.transactional_id(self._partition),
+            transaction_timeout_ms=_TIMEOUT,
         )
         try:
             async with asyncio.timeout(_OPENING):

@@ -8,6 +8,7 @@ This is the sequencer's core. It does no I/O of its own, so tests and simulation
 3. A record that cannot be read, or whose decision fails unexpectedly, becomes a rejected outcome and a dead letter. It
    never blocks the partition (guarantee 10).
 4. If the state itself cannot be read, no command is at fault: the batch fails, and nothing of it is decided.
+5. A batch ends once it has `WORK_LIMIT` facts and null records, which bounds its time and memory.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from mnemolog.domain.values.records import (
     Transaction,
     named,
 )
-from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.rules import WORK_LIMIT, Rules
 from mnemolog.domain.values.streams import fact_key, kind_of, stream
 from mnemolog.workers.sequencer.state import State
 
@@ -55,12 +56,14 @@ class Sequencer:
         self._partitions = partitions
 
     def sequence(self, records: Sequence[CommandRecord]) -> Transaction:
-        """Decide a batch of records, in the order of their offsets, none of which was decided before."""
+        """Decide the first of these undecided records, in order; the transaction's position says how many."""
         batch, state = _Batch(), self.state
-        read = [_read(record) for record in records]
-        _foresee(state, records, [one for one in read if isinstance(one, Envelope)])
-        for record, one in zip(records, read, strict=True):
+        read = list(_decode_batch(records))
+        _foresee(state, records[: len(read)], [one for one in read if isinstance(one, Envelope)])
+        for record, one in zip(records, read, strict=False):
             self._one(record, one, batch)
+            if len(batch.facts) + len(batch.tombstones) >= WORK_LIMIT:
+                break
         last = str(Position(state.position.epoch, state.position.offset - 1))
         return Transaction(
             state.position,
@@ -153,12 +156,19 @@ class _Batch:
         self.dead_letters: list[DeadLetter] = []
 
 
-def _read(record: CommandRecord) -> Envelope | Exception:
-    """Decode a command, or return the error, which is reported when the command's turn comes."""
-    try:
-        return decode_command(record)
-    except Exception as error:  # noqa: BLE001 -- one unreadable record must not stop the others
-        return error
+def _decode_batch(records: Iterable[CommandRecord]) -> Iterator[Envelope | Exception]:
+    """Yield commands until their parts fill a batch. An error is yielded, too, and reported when its turn comes."""
+    parts = 0
+    for record in records:
+        try:
+            envelope = decode_command(record)
+        except Exception as error:  # noqa: BLE001 -- one unreadable record must not stop the others
+            yield error
+            continue
+        yield envelope
+        parts += len(envelope.command.parts)
+        if parts >= WORK_LIMIT:
+            return
 
 
 def _dead(partition: int, source: Position, reason: str) -> DeadLetter:

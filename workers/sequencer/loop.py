@@ -61,6 +61,7 @@ class Sequencing:
         self._accept_loss = accept_loss
         self._sequencer: Sequencer | None = None
         self._intake = Intake()
+        self._read_limit = BATCH
 
     @property
     def state(self) -> State:
@@ -107,7 +108,7 @@ class Sequencing:
     async def step(self) -> Transaction | None:
         """Decide and commit the next batch; return its transaction, or None if there is nothing to decide now."""
         following = self.state.position.offset
-        records = await self._log.commands(self._partition, following, BATCH)
+        records = await self._log.commands(self._partition, following, self._read_limit)
         if not records:
             return None
         # Asking the log for its first offset costs a round trip: do it only if the next record is not where expected.
@@ -150,7 +151,10 @@ class Sequencing:
         begun = time.monotonic()
         state.offset = await self._log.commit(self._partition, transaction)
         self._sequencer = sequencer
-        self._committed(taken, transaction, time.monotonic() - begun)
+        done = [record for record in taken if record.offset < transaction.position.offset]
+        # After large commands, read little more than the next batch can take.
+        self._read_limit = min(BATCH, 2 * (len(done) if len(done) < len(taken) else self._read_limit))
+        self._committed(done, transaction, time.monotonic() - begun)
         if state.unsaved > _SAVE_AT:
             state.save()
         return transaction

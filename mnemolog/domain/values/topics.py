@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+INBOX: Final = "memory.inbox"
 COMMANDS: Final = "memory.commands"
 FACTS: Final = "memory.facts"
 OUTCOMES: Final = "memory.outcomes"
@@ -44,6 +45,8 @@ class Topic:
     written_by: str
     settings: Mapping[str, str]
     advised: Mapping[str, str] = field(default_factory=lambda: _ADVISED)
+    optional: bool = False
+    """Whether a deployment works without it."""
 
     @property
     def kept_by(self) -> Mapping[str, str]:
@@ -56,6 +59,12 @@ def _settings(**own: str | int) -> dict[str, str]:
     return {name.replace("_", "."): str(value) for name, value in (common | own).items()}
 
 
+_COMMAND_SETTINGS = _settings(
+    cleanup_policy="delete",
+    retention_ms=7 * _DAY,
+    retention_bytes=-1,  # a broker's default could delete records that were never read
+    message_timestamp_type="LogAppendTime",
+)
 TOPICS = (
     Topic(
         COMMANDS,
@@ -63,12 +72,7 @@ TOPICS = (
         "slot % N",
         "deleted after 7 days",
         "agents, gateway, workers",
-        _settings(
-            cleanup_policy="delete",
-            retention_ms=7 * _DAY,
-            retention_bytes=-1,  # a broker's default could delete records that were never read
-            message_timestamp_type="LogAppendTime",
-        ),
+        _COMMAND_SETTINGS,
     ),
     Topic(
         FACTS,
@@ -108,4 +112,5 @@ TOPICS = (
         "workers",
         _settings(cleanup_policy="delete", retention_ms=30 * _DAY),
     ),
+    Topic(INBOX, "any", "any", "deleted after 7 days", "agents", _COMMAND_SETTINGS, optional=True),
 )

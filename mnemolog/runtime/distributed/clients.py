@@ -3,14 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from functools import partial
 
-from aiokafka import client
-from aiokafka.admin import client as admin
-from aiokafka.producer import sender
-from aiokafka.protocol.metadata import MetadataRequest
-
-from mnemolog.domain.values.errors import MnemologError
 from mnemolog.projections.redis_store.client import Client, connect
 from mnemolog.projections.redis_store.files import RedisFiles
 from mnemolog.projections.redis_store.store import RedisStore
@@ -18,10 +11,6 @@ from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.runtime.settings.tls import kafka_options, redis_options
 from mnemolog.workers.log.kafka_cluster import Cluster
-
-_BACKOFF = "BACKOFF_OVERRIDE"
-_SECONDS = 0.001
-_ASKS = "MetadataRequest"
 
 
 def cluster(settings: Settings) -> Cluster:
@@ -60,20 +49,3 @@ def redis(settings: Settings) -> Client:
     except ValueError as error:
         message = f"MNEMOLOG_REDIS must be a URL of Redis, like redis://127.0.0.1:6379/0: {error}"
         raise BadConfiguration(message) from None
-
-
-def prepare_client() -> None:
-    """Change the Kafka client where it has no setting. Every process calls this before it opens a log.
-
-    1. Asking for a topic does not create it. Otherwise, a topic that is deleted while clients run would be created
-       again, with the broker's defaults.
-    2. The pause between two transactions is 1 ms instead of 20 ms. The broker confirms the end of a transaction before
-       it has written the markers, and then asks the client to repeat the start of the next one. The client's pause is a
-       constant in its module. If a later version does not have it, this must be measured again.
-    """
-    if not isinstance(getattr(sender, _BACKOFF, None), float):
-        message = f"aiokafka.producer.sender.{_BACKOFF} is gone: this version of aiokafka has not been measured"
-        raise MnemologError(message)
-    setattr(sender, _BACKOFF, _SECONDS)
-    for module in (client, admin):
-        setattr(module, _ASKS, partial(MetadataRequest, allow_auto_topic_creation=False))

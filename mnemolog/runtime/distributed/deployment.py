@@ -16,7 +16,7 @@ from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import OUTCOMES
-from mnemolog.runtime.distributed.clients import app_name, cluster, prepare_client, redis, redis_files, store
+from mnemolog.runtime.distributed.clients import app_name, cluster, redis, redis_files, store
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import Heard, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import Bar
@@ -57,7 +57,6 @@ class Distributed:
     @asynccontextmanager
     async def import_log(self) -> AsyncIterator[Log]:
         """Open the topics for writing. Taking a partition fences its sequencer."""
-        prepare_client()
         async with self.log() as log:
             yield log
 

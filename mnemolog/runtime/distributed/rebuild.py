@@ -14,7 +14,7 @@ from mnemolog.projections.rebuild import Rebuild, fill
 from mnemolog.projections.redis_store.client import Wire
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.redis_store.versions import RedisVersions
-from mnemolog.runtime.distributed.clients import app_name, cluster, prepare_client, redis
+from mnemolog.runtime.distributed.clients import app_name, cluster, redis
 from mnemolog.runtime.process import pool
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.settings.settings import Settings
@@ -23,7 +23,6 @@ from mnemolog.workers.log.kafka import KafkaLog
 
 async def rebuild(settings: Settings, bar: Bar, jobs: int, *, accept: bool) -> int:
     """Fill the next version and make it the live one; return the exit code."""
-    prepare_client()
     log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)
     wire = Wire(client)
     versions = RedisVersions(wire, app)
@@ -74,5 +73,4 @@ def filled(settings: Settings, rebuild: str, version: str, partition: int, told:
             await views.close()
             await log.close()
 
-    prepare_client()
     asyncio.run(fill_it())

@@ -35,6 +35,7 @@ class TopicSpec:
     advised: Mapping[str, str]
     asked: Mapping[str, str]
     """The settings to create it with."""
+    optional: bool = False
 
 
 def wanted(
@@ -59,14 +60,16 @@ def wanted(
         asked = {name: value for name, value in all_of_them.items() if name not in accepted}
         firm = {name: value for name, value in asked.items() if name in topic.settings or name in more}
         advised = {name: value for name, value in all_of_them.items() if name not in firm}
-        made.append(TopicSpec(where.topic(topic.name), where.partitions, replication, firm, advised, asked))
+        made.append(
+            TopicSpec(where.topic(topic.name), where.partitions, replication, firm, advised, asked, topic.optional)
+        )
     return made
 
 
 def differences(topic: TopicSpec, there: ExistingTopic | None) -> list[str]:
     """Return what must be changed, in words that tell an operator what to do."""
     if there is None:
-        return [f"{topic.name}: is missing; mnemolog topics create makes it"]
+        return [] if topic.optional else [f"{topic.name}: is missing; mnemolog topics create makes it"]
     said = []
     if there.partitions != topic.partitions:
         said.append(f"{topic.name}: has {there.partitions} partitions, MNEMOLOG_PARTITIONS says {topic.partitions}")
@@ -78,6 +81,8 @@ def differences(topic: TopicSpec, there: ExistingTopic | None) -> list[str]:
 
 def advice(topic: TopicSpec, there: ExistingTopic | None) -> list[str]:
     """Return what should be changed, with the consequences of leaving it."""
+    if there is None and topic.optional:
+        return [f"{topic.name}: is missing, and all else works without it; mnemolog topics create makes it"]
     return [
         f"{topic.name}: {name} is {value}, better {topic.advised[name]}: {_FOLLOWS.get(name, _LATER)}"
         for name, value in (_differing(topic.advised, there) if there else ())

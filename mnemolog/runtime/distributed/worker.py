@@ -29,7 +29,7 @@ from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, OUTCOME
 from mnemolog.projections.projector import Projector
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder, SequencingLock
-from mnemolog.runtime.distributed.clients import cluster, prepare_client, redis_files, store
+from mnemolog.runtime.distributed.clients import cluster, redis_files, store
 from mnemolog.runtime.distributed.retention import RetainingRole
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
@@ -178,7 +178,6 @@ async def project(log: Log, store: Store, condition: PartitionHealth, watch: Wat
 
 def run(settings: Settings, role: str) -> None:
     """Run one role, or all, until a signal or a failure. Never returns, but raises SystemExit."""
-    prepare_client()
     watch = Watch(tracing(role))
     roles = {
         "sequencer": WorkerRole(settings, "sequencer", COMMANDS, partial(_sequencing, watch)),

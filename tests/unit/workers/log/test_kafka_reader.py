@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -22,6 +23,7 @@ class Consumer:
     def __init__(self, trouble: KafkaError | None) -> None:
         """Take what is answered when it asks."""
         self._trouble = trouble
+        self._fetcher = SimpleNamespace()
 
     def seek(self, *_: object) -> None:
         """Go anywhere."""

@@ -1,0 +1,89 @@
+"""How far the routers have forwarded the inbox. They commit that as the offsets of a consumer group."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from aiokafka import TopicPartition
+from aiokafka.admin import AIOKafkaAdminClient
+from aiokafka.errors import KafkaError
+from aiokafka.structs import OffsetAndMetadata
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.topics import INBOX
+from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+
+GROUP = "inbox"
+"""It has no members, so that a commit never fails because the routers' own group is rebalancing."""
+_PAUSE = 0.05
+
+
+async def has_inbox(cluster: Cluster) -> bool:
+    """Return whether the topic exists and this user may see it. Raises Unavailable."""
+    async with _open_admin(cluster) as admin:
+        return cluster.topic(INBOX) in await admin.list_topics()
+
+
+async def fetch_commits(cluster: Cluster) -> dict[int, OffsetAndMetadata]:
+    """Return the last commit of each partition that has one. Raises Unavailable."""
+    async with _open_admin(cluster) as admin:
+        return await _fetch_commits(cluster, admin)
+
+
+async def forwarded_offsets(cluster: Cluster) -> dict[int, int]:
+    """Return, by partition, the offset below which all is forwarded; nothing without an inbox. Raises Unavailable."""
+    if not await has_inbox(cluster):
+        return {}
+    return {partition: commit.offset for partition, commit in (await fetch_commits(cluster)).items()}
+
+
+async def wait_forwarded(cluster: Cluster, seconds: float) -> None:
+    """Wait until all that the inbox holds now is forwarded or refused. Raises Unavailable after `seconds`."""
+    deadline = asyncio.get_running_loop().time() + seconds
+    async with _open_admin(cluster) as admin:
+        if cluster.topic(INBOX) not in await admin.list_topics():
+            return
+        ends = await _fetch_ends(cluster)
+        while ends:
+            commits = await _fetch_commits(cluster, admin)
+            ends = {p: end for p, end in ends.items() if p not in commits or commits[p].offset < end}
+            if not ends:
+                return
+            if asyncio.get_running_loop().time() > deadline:
+                message = (
+                    f"{cluster.topic(INBOX)} has records that are not forwarded yet, in partitions {sorted(ends)};"
+                    " does `mnemolog worker router` run?"
+                )
+                raise Unavailable(message)
+            await asyncio.sleep(_PAUSE)
+
+
+async def _fetch_ends(cluster: Cluster) -> dict[int, int]:
+    """Return the ends of the partitions that are not empty. Acknowledged records may lie behind an open transaction."""
+    partitions = [TopicPartition(cluster.topic(INBOX), number) for number in range(cluster.partitions)]
+    consumer = await cluster.started(cluster.consumer(isolation="read_uncommitted"))
+    try:
+        ends, starts = await consumer.end_offsets(partitions), await consumer.beginning_offsets(partitions)
+    finally:
+        await let_go(consumer.stop)
+    return {at.partition: end for at, end in ends.items() if end > starts[at]}
+
+
+async def _fetch_commits(cluster: Cluster, admin: AIOKafkaAdminClient) -> dict[int, OffsetAndMetadata]:
+    commits = await admin.list_consumer_group_offsets(cluster.group(GROUP))
+    return {at.partition: commit for at, commit in commits.items() if commit.offset >= 0}
+
+
+@asynccontextmanager
+async def _open_admin(cluster: Cluster) -> AsyncIterator[AIOKafkaAdminClient]:
+    admin = cluster.admin()
+    try:
+        await admin.start()
+        yield admin
+    except KafkaError as error:
+        message = f"Kafka cannot be asked how far {cluster.topic(INBOX)} is forwarded: {error!r}"
+        raise Unavailable(message) from error
+    finally:
+        await let_go(admin.close)

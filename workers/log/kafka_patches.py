@@ -1,0 +1,38 @@
+"""Changes to aiokafka where it has no setting. Every `Cluster` applies them, so no client is made without them.
+
+1. Asking for a topic does not create it, as it would with the broker's defaults: one partition, deleted after a week.
+2. The pause between two transactions is 1 ms instead of 20 ms. The broker confirms the end of a transaction before it
+   has written the markers, and then asks the client to repeat the start of the next one.
+3. A fetch that is not read to its end is freed at once. It and its generator refer to each other, so each seek would
+   keep up to 1 MiB until the cycle collector runs, which is rare in our processes.
+"""
+
+from __future__ import annotations
+
+import weakref
+from functools import cache, partial
+
+from aiokafka import client
+from aiokafka.admin import client as admin
+from aiokafka.consumer.fetcher import PartitionRecords
+from aiokafka.producer import sender
+from aiokafka.protocol.metadata import MetadataRequest
+
+from mnemolog.domain.values.errors import MnemologError
+
+
+@cache
+def patch_aiokafka() -> None:
+    """Apply the changes, once. Raises MnemologError if this version of aiokafka lacks what they replace."""
+    for module in (client, admin):
+        _replace(module, "MetadataRequest", partial(MetadataRequest, allow_auto_topic_creation=False))
+    _replace(sender, "BACKOFF_OVERRIDE", 0.001)
+    unpack = PartitionRecords._unpack_records  # noqa: SLF001 -- the generator of the cycle
+    _replace(PartitionRecords, "_unpack_records", lambda fetch: unpack(weakref.proxy(fetch)))
+
+
+def _replace(owner: object, name: str, value: object) -> None:
+    if not hasattr(owner, name):
+        message = f"aiokafka has no {name} any more: this version of it is not supported"
+        raise MnemologError(message)
+    setattr(owner, name, value)
