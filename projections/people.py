@@ -24,7 +24,7 @@ from mnemolog.projections.views import keys
 
 _PAGE = 500
 _COUNTED = ("memories", "messages", "spaces", "sessions")
-_INSIDE = {"ordinal", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
+_INSIDE = {"ordinal", "source", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
 """Fields left out of a person's copy: internal ones, and the person's own name."""
 _ELSEWHERE = {"known", "said"}
 """The times of imported memories and messages in the other system."""
@@ -46,6 +46,7 @@ class Note(NamedTuple):
     agents: tuple[str, ...] = ()
     things: tuple[str, ...] = ()
     actor: str | None = None
+    extent: Json | None = None
 
 
 class StorePeople:
@@ -186,7 +187,7 @@ class StorePeople:
         said: dict[str, list[int]] = defaultdict(list)
         spoken, after = self._everywhere(keys.by_invoker("events", tenant, user)), None
         while page := await merge_pages(self._store, spoken, limit=_PAGE, after=after):
-            for _, key, _ in page:
+            for key in (key for _, key, row in page if "deleted" not in row):
                 *_, session, _, sequence = key.split("/")
                 said[session].append(int(sequence))
             after = page[-1][:2]

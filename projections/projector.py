@@ -25,7 +25,17 @@ from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, full
 from mnemolog.domain.values.rules import WORK_LIMIT
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.view_ops import Op
-from mnemolog.projections.views import credentials, erasures, memories, messages, people, policies, sessions, spaces
+from mnemolog.projections.views import (
+    credentials,
+    erasures,
+    memories,
+    messages,
+    people,
+    policies,
+    sessions,
+    spaces,
+    traces,
+)
 
 _log = logging.getLogger(__name__)
 BATCH = 2 * WORK_LIMIT
@@ -49,7 +59,8 @@ _VIEWS: dict[str, Callable[[Fact], Sequence[Op]]] = {
 
 def project(fact: Fact) -> Sequence[Op]:
     """Return the changes that a fact makes to the views."""
-    return _VIEWS[kind_of(fact.stream)](fact)
+    ops = _VIEWS[kind_of(fact.stream)](fact)
+    return [*ops, *traces.view(fact)] if type(fact.payload) in traces.FACTS else ops
 
 
 def whole_commands(records: Sequence[FactRecord], limit: int) -> Sequence[FactRecord]:

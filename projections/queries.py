@@ -209,7 +209,7 @@ class StoreQueries:
         if partition is None:
             return [None] * len(sequences)
         rows = await self._store.rows(partition, [names.event(tenant, session, n) for n in sequences])
-        return cast("Sequence[EventRow | None]", rows)
+        return cast("Sequence[EventRow | None]", [None if row is None or "deleted" in row else row for row in rows])
 
     # ---- credentials -------------------------------------------------------------------------------------------------
 

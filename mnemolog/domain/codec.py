@@ -17,6 +17,7 @@ from mnemolog.domain.aggregates.state import DecisionContext, Draft
 from mnemolog.domain.catalogue import COMMANDS, FACTS
 from mnemolog.domain.integrity import canonical_json, hash_chain
 from mnemolog.domain.integrity.signatures import Proof, proof_of
+from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import SEALED, Fact
 from mnemolog.domain.values.outcomes import Accepted, Landed, Outcome, Reason, Rejected
@@ -86,18 +87,24 @@ def decode_command(record: CommandRecord) -> Envelope:
     """Read a command. Raises Malformed with a text for the sender, which repeats nothing of the command's content."""
     try:
         identifier, tenant, actor = (record.headers[name] for name in ("ce_id", "tenant", "actor"))
-        kind = COMMANDS[record.headers["ce_type"]]
+        if (kind := COMMANDS.get(record.headers["ce_type"])) is None:
+            message = "the record's ce_type is not that of a command"
+            raise Malformed(message)
         value = canonical_json.loads(record.value or b"")
         secret = bytes.fromhex(value["secret"])
         command = kind.model_validate({"target": value["target"], "parts": value["parts"]})
-        slot = int(record.key)
     except KeyError as error:
-        message = f"the record lacks or does not know {error}"
+        message = f"the record lacks {error}"
         raise Malformed(message) from None
     except ValidationError as error:
         raise Malformed(explain(error)) from None
-    except (ValueError, TypeError, AttributeError) as error:
-        message = f"the record cannot be read: {error}"
+    except (ValueError, TypeError, AttributeError):  # the error's own text may quote the record
+        message = "the record cannot be read: its value is not the JSON of a command (see docs/publishing.md)"
+        raise Malformed(message) from None
+    try:
+        slot = int(record.key)
+    except ValueError:
+        message = f"the record's key must be the command's slot, {slot_of_command(tenant, identifier, command)}"
         raise Malformed(message) from None
     if len(secret) != _SECRET_BYTES or not identifier or not tenant or not actor:
         message = "a command has an id, a tenant, an actor and a secret of 32 bytes"

@@ -1,6 +1,6 @@
 """A copy of a person's data: completed with what it said earlier, and as a readable page without ids.
 
-Both are made from the document that `People.copy` returns.
+Both are made from the document that `StorePeople.copy` returns.
 """
 
 from __future__ import annotations
@@ -62,6 +62,10 @@ def _lines(copy: Mapping[str, Any]) -> Iterator[str]:
             yield from (
                 f"  until {_day(old, 'until')}: {old['body'].get('content', '')}" for old in _old(event, "body")
             )
+        yield ""
+    if copy.get("searches"):
+        yield from _headed("Searches")
+        yield from (f"- {_day(one, 'first')}  {text}" for one in copy["searches"] for text in one["texts"])
         yield ""
     if copy["credentials"]:
         yield from _headed("Credentials")

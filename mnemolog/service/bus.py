@@ -25,6 +25,7 @@ Propose = Callable[[Sequence[Envelope]], Awaitable[Sequence[Outcome]]]
 """Sends commands and returns their outcomes in order, once reads show them. Raises Unavailable."""
 # Encoding JSON again may lengthen numbers, but not a hundredfold.
 _SURELY_FITS = COMMAND_LIMIT // 100
+_STEPS_AT_ONCE = 20
 
 
 class CommandBus:
@@ -52,6 +53,14 @@ class CommandBus:
         pairs = zip(range(len(commands)) if parts is None else parts, commands, strict=True)
         envelopes = [self.make_envelope(ctx, self.make_id(ctx, part), command) for part, command in pairs]
         return await self.send_envelopes(ctx, envelopes)
+
+    async def send_steps(self, ctx: Context, commands: Sequence[Command]) -> list[Accepted | Rejected]:
+        """Send any number of commands that are safe to repeat by themselves: under new ids, a few at a time."""
+        results, unkeyed = list[Accepted | Rejected](), Context(ctx.principal)
+        for start in range(0, len(commands), _STEPS_AT_ONCE):
+            some = commands[start : start + _STEPS_AT_ONCE]
+            results += await self.send_envelopes(ctx, [self.make_envelope(ctx, self.make_id(unkeyed), c) for c in some])
+        return results
 
     async def send_envelopes(self, ctx: Context, envelopes: Sequence[Envelope]) -> list[Accepted | Rejected]:
         """Send commands whose ids the caller has chosen. Raises ServiceError if an outcome is not known."""

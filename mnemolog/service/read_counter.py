@@ -11,7 +11,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, replace
 
 from mnemolog.domain.ports.usage import HOUR, Action, LastUse, UsageRecord, UsageScope, UsageWanted, slot_of_scope
@@ -122,6 +122,24 @@ class Recorder:
             for which in [which for which, rolling in self._rolling.items() if wanted.fits(rolling.record)]:
                 del self._rolling[which]
                 self._changed.discard(which)
+
+    def anonymize(self, tenant: str, but: Container[str | None]) -> None:
+        """Remove scopes and queries from a tenant's records, except from those about the people in `but`."""
+        with self.writing, self._lock:
+            for which in [which for which in self._rolling if which[0] == tenant and which[3].invoker not in but]:
+                rolling = self._rolling.pop(which)
+                if which in self._changed:
+                    rolling.record, rolling.queries = replace(rolling.record, scope=UsageScope()), ()
+                    closed = (*which[:3], UsageScope(stream=rolling.record.key))  # no later read has this scope
+                    self._rolling[closed] = rolling
+                    self._changed.remove(which)
+                    self._changed.add(closed)
+
+    def find(self, wanted: UsageWanted) -> Sequence[UsageRecord]:
+        """Return the matching records that the usage log may not have yet."""
+        with self._lock:
+            unwritten = (*self._taken.values(), *(self._rolling[which] for which in self._changed))
+            return [rolling.now() for rolling in unwritten if wanted.fits(rolling.record)]
 
     def came(self, tenant: str, actor: str) -> None:
         """Note that a client or a token is being used, for whatever request."""

@@ -27,7 +27,10 @@ def view(fact: Fact) -> Sequence[Op]:
             return _listed(fact, key, row, "client", created.client)
         case TokenCreated() as created:
             key = keys.token(tenant, created.token)
-            row = created.model_dump(exclude={"token", "token_sha256"}) | {"id": created.token}
+            row = created.model_dump(exclude={"token", "token_sha256"}) | {
+                "id": created.token,
+                "source": fact.source.packed,
+            }
             return _listed(fact, key, row, "token", created.token_sha256)
         case KeyCreated() as created:
             key = keys.key(tenant, created.key)

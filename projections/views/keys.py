@@ -104,6 +104,16 @@ def person(tenant: str, identifier: str) -> str:
     return f"{tenant}/person/{identifier}"
 
 
+def trace(tenant: str, kind: str, identifier: str) -> str:
+    """Return the key of the trace of a space, a session or an erasure."""
+    return f"{tenant}/trace/{kind}.{identifier}."
+
+
+def traces(tenant: str, *which: str) -> str:
+    """Return an index of traces: all "spaces", or those of a "user", in a "space", or of a "request"."""
+    return index("traces", tenant, *which)
+
+
 def due(kind: str) -> str:
     """Return the index of sessions by the time when their strategies of this type are to be looked at."""
     return index("due", kind)
@@ -138,7 +148,7 @@ def stream_of(row: str) -> str | None:
             return None
         case "event":
             return tenant
-        case "hidden":
+        case "hidden" | "trace":
             about, whose, _ = identifier.split(".")
             return (
                 None

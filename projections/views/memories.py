@@ -35,6 +35,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 "updated": fact.time,
                 "text_version": fact.version,
                 "ordinal": fact.ordinal,
+                "source": fact.source.packed,
                 **({} if added.key is None else {"key": added.key}),
                 **elsewhere("known", added.created),
             }

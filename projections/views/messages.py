@@ -35,6 +35,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 "created": fact.time,
                 "number": added.number,
                 "ordinal": fact.ordinal,
+                "source": fact.source.packed,
                 **elsewhere("said", added.created),
                 **added.model_dump(include={"name", "title", "given"}, exclude_none=True),
             }

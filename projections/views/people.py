@@ -18,7 +18,7 @@ def view(fact: Fact) -> Sequence[Op]:
     key = keys.person(fact.tenant, identifier)
     match fact.payload:
         case PersonHeld() | PersonErasing() as said:
-            what = "hold" if isinstance(said, PersonHeld) else "erasure"
+            what = "hold" if isinstance(said, PersonHeld) else said.what
             about = {"id": identifier, "tenant": fact.tenant, "what": what, "slot": fact.slot, "created": fact.time}
             about["actor"] = fact.actor
             index = keys.index("persons", fact.tenant, said.user)

@@ -134,7 +134,7 @@ def _event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
     match fact.payload:
         case EventAppended() as appended:
             said = {"body": appended.body, "type": appended.type, "emitter": appended.emitter}
-            row = {"sequence": sequence, "created": fact.time, **said}
+            row = {"sequence": sequence, "created": fact.time, "source": fact.source.packed, **said}
             return [
                 Put(key, row),
                 Rank(key, "session", keys.index("events", tenant, session), sequence),
@@ -150,7 +150,9 @@ def _event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
                 *([_rank_by_speaker(key, fact, fields["emitter"])] if "emitter" in fields else []),
             ]
         case _:
-            return [Drop(key), *waiting(fact, "event", str(sequence))]
+            # It stays listed by its speaker, whose erasure does not wait for the grace period.
+            emptied = [Put(key, {"deleted": True, "body": None}), Unrank(key, "session"), Unrank(key, "type")]
+            return [*emptied, *waiting(fact, "event", str(sequence))]
 
 
 def _typed(key: str, tenant: str, session: str, kind: str, sequence: int) -> Op:

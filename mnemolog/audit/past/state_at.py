@@ -31,7 +31,7 @@ from mnemolog.domain.values.times import from_text, to_text
 
 _OWNED = {"agent", "invoker"}
 _TIMES = {"created", "updated"}
-_OF_VIEWS = {"text_version", "touched", "ordinal"}
+_OF_VIEWS = {"text_version", "touched", "ordinal", "source"}
 
 _INTERNAL = {"hidden", "owner", "person", "erasure", "group"}
 """Rows that track erasures or order conversations: they are no part of a state."""
@@ -240,7 +240,7 @@ class _Replay:
 
     def _readable(self, row: PastRow, rows: Mapping[str, Any], erasing: ErasedBelow) -> bool:
         """Return whether reads showed a row: its owner is asked about, and neither it nor a parent is hidden."""
-        if row.kind in _INTERNAL:
+        if "deleted" in row.fields or row.kind in _INTERNAL:
             return False
         if row.fields.keys() >= _OWNED:
             whose = (row.fields["agent"], row.fields["invoker"])

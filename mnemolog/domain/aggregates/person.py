@@ -4,13 +4,13 @@
    person, so no name stays.
 2. A person's data lies in many slots, and each slot decides by its own facts. So a hold is written to every slot that
    has data of the person, with the agents that keep it there. `mnemolog.domain.erasure.hold` enforces it.
-3. `ErasePerson` only records the wish; the retention worker erases until nothing is left, also after a restart.
+3. `ErasePerson` only records the request with its `Extent`; `service.person_erasure` carries it out.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
@@ -29,7 +29,7 @@ from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import SLOTS
 from mnemolog.domain.values.outcomes import Reason, Rejected
-from mnemolog.domain.values.schema import Command, Id, Name, Part, Payload, Target
+from mnemolog.domain.values.schema import Command, Id, Name, Part, Payload, Target, sent
 from mnemolog.domain.values.streams import own_id, stream
 
 THINGS = 10_000
@@ -64,10 +64,30 @@ class HoldOf(Part):
     agents: list[Name] = []
 
 
+class Extent(Part):
+    """How far an erasure reaches, and what it has found. Nothing in it is a name.
+
+    `edge`: for each partition, the packed position of the first command whose data stays. `slots`: where the data is;
+    absent if that was not known in time. `request`: the command id by which a repeated call finds the erasure.
+    `tenant`: this only remembers the edge for an erasure of the whole tenant.
+    """
+
+    edge: Annotated[list[int], Field(min_length=1, max_length=SLOTS)]
+    slots: Annotated[list[Annotated[int, Field(ge=0, lt=SLOTS)]], Field(max_length=SLOTS)] | None = None
+    counts: dict[Literal["agents", "spaces", "sessions", "events", "credentials"], int] = {}
+    request: Id | None = None
+    tenant: bool = False
+
+    def covers(self, slot: int, source: int) -> bool:
+        """Tell whether a fact came from a command before the edge; also after the log was repartitioned."""
+        return source < self.edge[slot % len(self.edge)]
+
+
 class Things(Part):
     """The ids of the person's data, as in the views. They contain no names, so a receipt can list them."""
 
     things: Annotated[list[str], Field(max_length=THINGS)] = []
+    extent: Extent | None = None
 
 
 class ErasePerson(Command):
@@ -103,6 +123,12 @@ class PersonErasing(Payload):
     TYPE: ClassVar[str] = "person.person-erasing.v1"
     user: str
     things: list[str] = []
+    extent: Extent | None = None
+
+    @property
+    def what(self) -> str:
+        """The kind of note: "erasure", or "tenant" if `user` is nobody's name."""
+        return "tenant" if self.extent and self.extent.tenant else "erasure"
 
 
 class PersonHeld(Payload):
@@ -120,6 +146,7 @@ class PersonErased(ranges.Erased):
     TYPE: ClassVar[str] = "person.erased.v1"
     ends: str = "erasure"
     things: list[str] = []
+    extent: Extent | None = None
 
 
 # ---- fold ------------------------------------------------------------------------------------------------------------
@@ -139,7 +166,7 @@ def evolve(seen: StateReader, state: PersonState | None, fact: Fact, delta: Delt
                 delta.owned[mark, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
             return PersonState(marks, fact.ordinal, "hold")
         case PersonErasing():
-            return PersonState((), fact.ordinal, "erasure")
+            return PersonState((), fact.ordinal, fact.payload.what)
         case PersonErased():
             for mark in state.marks if state else ():
                 delta.owned[mark, state.ordinal if state else 0] = None
@@ -163,7 +190,7 @@ def erase(seen: StateReader, case: DecisionContext, command: ErasePerson) -> Dec
     """Record that a person is to be erased, unless a legal hold forbids it."""
     if seen.owned(held(seen, case.slot, seen.mark("user", case.tenant, command.target.user)), 1):
         return is_held()
-    return [_begun(case, PersonErasing(user=command.target.user, things=command.parts[0].things))]
+    return [_begun(case, PersonErasing(user=command.target.user, **{"things": [], **sent(command.parts[0])}))]
 
 
 def hold(seen: StateReader, case: DecisionContext, command: HoldPerson) -> Decision:
@@ -181,8 +208,8 @@ def close(seen: StateReader, case: DecisionContext, command: ClosePerson) -> Dec
     if found is None or not isinstance(found.body, PersonState):
         return Rejected(Reason.NOT_FOUND, "there is no hold or erasure of a person with this id, or it has ended")
     took = ranges.took(seen, case, seen.written(name, None, 1))
-    things = command.parts[0].things
-    return [Draft(name, own_id(name), PersonErased(took=took, ended=True, ends=found.body.what, things=things))]
+    listed = {"things": [], **sent(command.parts[0])}
+    return [Draft(name, own_id(name), PersonErased(took=took, ended=True, ends=found.body.what, **listed))]
 
 
 def is_held() -> Rejected:

@@ -28,6 +28,11 @@ class Position(NamedTuple):
         """Return the text for the header `source`."""
         return f"{self.epoch}:{self.offset}"
 
+    @property
+    def packed(self) -> int:
+        """The position as one number, in the same order."""
+        return self.epoch << 40 | self.offset
+
     @classmethod
     def parse(cls, text: str) -> Self:
         """Read `epoch:offset`. Raises ValueError."""
@@ -132,7 +137,8 @@ class Transaction:
     `position` is the first command that is not decided yet, and `last` the id of the command before it. Both are in the
     control record, which is written only if there are no `facts` to show the position, or if the sequencer asks for it
     (`control`). `tombstones` are the keys of erased facts. `forget` names the commands that contained the erased data:
-    the embedded log overwrites them at once, and Kafka deletes them after the topic's retention time.
+    the embedded log overwrites them at once, and Kafka deletes them after the topic's retention time. The same goes
+    for the commands at the offsets `discard`: they have texts or names, but no fact leads an erasure to them.
     """
 
     position: Position
@@ -143,3 +149,4 @@ class Transaction:
     tombstones: tuple[str, ...] = ()
     forget: tuple[str, ...] = ()
     dead_letters: tuple[DeadLetter, ...] = field(default=())
+    discard: tuple[int, ...] = ()

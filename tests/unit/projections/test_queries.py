@@ -148,7 +148,7 @@ def test_lists_and_counts_are_the_same_over_one_partition_and_over_four(
             if what == "memories" and (wanted.group or wanted.role):
                 continue
             one, four = [await asked(here, what, wanted) for here in both]
-            assert one == four, wanted
+            assert [{**row, "source": 0} for row in one] == [{**row, "source": 0} for row in four], wanted
             for row in one:
                 assert wanted.agent in {None, row["agent"]}
                 assert wanted.invoker in {None, row["invoker"]}

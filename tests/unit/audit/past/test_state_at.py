@@ -71,7 +71,8 @@ async def _at_every_moment(seed: int) -> None:
             row = rows[key]
             below = [one["below"] for one in gone if row.items() >= {n: one[n] for n in ("agent", "invoker")}.items()]
             parent = "/session/" in key or row.get("ordinal", 0) < max(below, default=0)
-            assert parent or _kind(key) in {"hidden", "owner"}, "only what a hidden parent hides may be left out"
+            internal = _kind(key) in {"hidden", "owner", "group", "erasure", "trace"}
+            assert parent or internal, "only what a hidden parent hides may be left out"
         for key, row in found.items():
             assert {n: v for n, v in row.fields.items() if n != "session"} == rows[key]
 

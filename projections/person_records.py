@@ -1,0 +1,223 @@
+"""Find what an erasure or a legal hold concerns: also what is soft-deleted, but not what is being erased already."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from mnemolog.domain.aggregates.access import speaks_for
+from mnemolog.domain.aggregates.person import Extent
+from mnemolog.domain.erasure.owner import shown
+from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
+from mnemolog.domain.values.streams import kind_of, own_id
+from mnemolog.projections.views import keys
+from mnemolog.projections.views.erasures import erased_owners
+
+OWNED = ("memories", "retired", "messages")
+"""The kinds of rows that belong to an agent and a person."""
+_PAGE = 1_000
+Wanted = Callable[[int, Row], bool]
+"""Tells from its slot and its row whether a record counts."""
+
+
+class EventRef(NamedTuple):
+    """An event of a session."""
+
+    session: str
+    sequence: int
+
+
+@dataclass(slots=True)
+class Records:
+    """Data of a person, or a part of a tenant's."""
+
+    owners: dict[tuple[str, str], int] = field(default_factory=dict)
+    """For each agent and person, the ordinal after their last memory or message."""
+    rows: list[str] = field(default_factory=list)
+    """The keys of these memories and messages."""
+    spaces: set[str] = field(default_factory=set)
+    sessions: dict[str, str] = field(default_factory=dict)
+    """The sessions in `spaces`, and those of which the person is a participant, each with its space."""
+    events: list[EventRef] = field(default_factory=list)
+    """What the person said in other sessions."""
+    tokens: list[str] = field(default_factory=list)
+
+    def __bool__(self) -> bool:
+        return bool(self.owners or self.spaces or self.sessions or self.events or self.tokens)
+
+    def merge(self, other: Records) -> None:
+        """Add the owners, spaces and sessions of another part of a tenant."""
+        self.owners |= other.owners
+        self.spaces |= other.spaces
+        self.sessions |= other.sessions
+
+    def count(self) -> dict[str, int]:
+        """Count by kind. Sessions that go with their space are not counted."""
+        return {
+            "agents": len(self.owners),
+            "spaces": len(self.spaces),
+            "sessions": sum(space not in self.spaces for space in self.sessions.values()),
+            "events": len(self.events),
+            "credentials": len(self.tokens),
+        }
+
+    def list_things(self, tenant: str) -> list[str]:
+        """Return the keys of the rows."""
+        return [
+            *(keys.space(tenant, space) for space in sorted(self.spaces)),
+            *(keys.session(tenant, session) for session in self.sessions),
+            *(keys.event(tenant, *event) for event in self.events),
+            *self.rows,
+        ]
+
+    def find_slots(self, tenant: str) -> set[int]:
+        """Return the slots of the facts."""
+        ids = {*self.spaces, *self.sessions, *(event.session for event in self.events)}
+        return {slot_of(tenant, *owner) for owner in self.owners} | set(map(slot_in, ids))
+
+
+def everything(_slot: int, _row: Row) -> bool:
+    """Count every record."""
+    return True
+
+
+def before_edge(extent: Extent) -> Wanted:
+    """Count the records whose commands lie before an erasure's edge."""
+    return lambda slot, row: extent.covers(slot, row.get("source", 0))
+
+
+class RecordFinder:
+    """Reads all partitions of a store."""
+
+    def __init__(self, store: Store, partitions: int = 1) -> None:
+        self._store = store
+        self._partitions = range(partitions)
+
+    async def find_person(self, tenant: str, user: str, wanted: Wanted = everything) -> Records:
+        """Return a person's data."""
+        found = await self._find_owned(tenant, user, wanted)
+        async for _, trace in self._scan(keys.traces(tenant, "user", user)):
+            if not wanted(slot_in(trace["space"]), trace):
+                continue
+            if kind_of(trace["stream"]) == "space":
+                await self._add_space(tenant, trace["space"], found, wanted)
+            elif await self._read_trace(tenant, "space", trace["space"]):
+                found.sessions[own_id(trace["stream"])] = trace["space"]
+        elsewhere: dict[str, bool] = dict.fromkeys(found.sessions, False)
+        async for key, row in self._scan(keys.by_invoker("events", tenant, user)):
+            *_, session, _, sequence = key.split("/")
+            if session not in elsewhere:
+                parent = await self._read_trace(tenant, "session", session)
+                elsewhere[session] = bool(parent and await self._read_trace(tenant, "space", parent["space"]))
+            if elsewhere[session] and wanted(slot_in(session), row):
+                found.events.append(EventRef(session, int(sequence)))
+        home = slot_of(tenant)
+        async for _, row in self._scan(keys.index("tokens", tenant), home):
+            if speaks_for(row, user) and wanted(home, row):
+                found.tokens.append(row["id"])
+        return found
+
+    async def _find_owned(self, tenant: str, user: str, wanted: Wanted) -> Records:
+        """Return a person's memories and messages."""
+        found, hidden = Records(), await erased_owners(self._store, self._partitions, tenant)
+        for what in OWNED:
+            async for key, row in self._scan(keys.by_invoker(what, tenant, user)):
+                if shown(row, hidden) and wanted(slot_in(row["id"]), row):
+                    owner = row["agent"], user
+                    found.owners[owner] = max(found.owners.get(owner, 0), row["ordinal"] + 1)
+                    found.rows.append(key)
+        return found
+
+    async def find_tenant(self, tenant: str, wanted: Wanted, size: int) -> AsyncIterator[Records]:
+        """Yield a tenant's data in parts of about `size` owners or spaces."""
+        part, seen = Records(), set[str]()
+        async for user in self._list_users(tenant, OWNED):
+            if user not in seen:
+                seen.add(user)
+                part.owners |= (await self._find_owned(tenant, user, wanted)).owners
+            if len(part.owners) >= size:
+                yield part
+                part = Records()
+        async for _, trace in self._scan(keys.traces(tenant, "spaces")):
+            if wanted(slot_in(trace["space"]), trace):
+                await self._add_space(tenant, trace["space"], part, wanted)
+            if len(part.spaces) >= size:
+                yield part
+                part = Records()
+        yield part
+
+    async def find_deleted(self, tenant: str) -> set[str]:
+        """Return the ids of a tenant's hidden spaces and sessions."""
+        indexes = [keys.index("hidden", tenant, kind) for kind in ("space", "session")]
+        return {row["id"] for index in indexes async for _, row in self._scan(index)}
+
+    async def find_erasing(self, tenant: str) -> dict[str, str]:
+        """Return key and id of the rows that wait for the eraser, and not for the end of a grace period."""
+        return {
+            key: row["id"]
+            for kind in ("owner", "memory", "space", "session")
+            async for key, row in self._scan(keys.index("hidden", tenant, kind))
+            if not await self._read_trace(tenant, kind, row["id"])
+        }
+
+    async def find_request(self, tenant: str, request: str) -> tuple[str, Extent] | None:
+        """Return id and extent of the erasure that was asked for with this command id."""
+        found = [row async for _, row in self._scan(keys.traces(tenant, "request", request), slot_of(tenant))]
+        return (own_id(found[0]["stream"]), Extent.model_validate(found[0]["extent"])) if found else None
+
+    async def find_unfinished(self, tenant: str, events: Iterable[EventRef]) -> list[EventRef]:
+        """Return those of these hidden events that still have facts."""
+        named = [(event, keys.hidden(tenant, "event", event.session, str(event.sequence))) for event in events]
+        return [event for event, key in named if await self.read_row(event.session, key)]
+
+    async def find_similar(self, tenant: str, user: str, limit: int | None) -> tuple[Sequence[str], bool]:
+        """Return the other users whose names have this one as a part, in any case; and whether all were compared.
+
+        At most `limit` names are compared.
+        """
+        part = re.compile(rf"(?<![^\W_]){re.escape(user)}(?![^\W_])", re.IGNORECASE)
+        names: set[str] = set()
+        async for name in self._list_users(tenant, (*OWNED, "spaces", "sessions", "events")):
+            names.add(name)
+            if len(names) == limit:
+                break
+        return sorted(filter(part.search, names - {user})), len(names) != limit
+
+    async def _add_space(self, tenant: str, space: str, found: Records, wanted: Wanted) -> None:
+        found.spaces.add(space)
+        async for _, trace in self._scan(keys.traces(tenant, "space", space), slot_in(space)):
+            if wanted(slot_in(space), trace):
+                found.sessions[own_id(trace["stream"])] = space
+
+    async def _list_users(self, tenant: str, kinds: Iterable[str]) -> AsyncIterator[str]:
+        """Yield the users who have rows of these kinds, once for each kind and partition."""
+        for what in kinds:
+            stem = keys.by_invoker(what, tenant, "")
+            for partition in self._partitions:
+                after = stem
+                while page := await self._store.names(partition, stem, after=after, limit=_PAGE):
+                    for after, _ in page:
+                        yield after.removeprefix(stem)
+                    if len(page) < _PAGE:
+                        break
+
+    async def _read_trace(self, tenant: str, kind: str, identifier: str) -> Row | None:
+        return await self.read_row(identifier, keys.trace(tenant, kind, identifier))
+
+    async def read_row(self, identifier: str, key: str) -> Row | None:
+        """Return a row from the partition of an id."""
+        (row,) = await self._store.rows(partition_of(slot_in(identifier), len(self._partitions)), [key])
+        return row
+
+    async def _scan(self, index: str, slot: int | None = None) -> AsyncIterator[tuple[str, Row]]:
+        for partition in self._partitions if slot is None else [partition_of(slot, len(self._partitions))]:
+            after = None
+            while page := await self._store.page(partition, index, limit=_PAGE, after=after):
+                for _, key, row in page:
+                    yield key, row
+                if len(page) < _PAGE:
+                    break
+                after = page[-1][:2]

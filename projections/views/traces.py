@@ -1,0 +1,48 @@
+"""What erasures look up beyond the rows that readers see.
+
+1. A space or session has a trace, listed under its people, until its erasure begins. Its own row goes when it is
+   deleted, but its facts stay for the grace period, which a person's erasure must not wait for.
+2. An erasure that was asked for with an idempotency key has a trace for ever, so that a repeat never erases again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.domain.aggregates.person import Extent, PersonErased, PersonErasing
+from mnemolog.domain.aggregates.session import SessionCreated, SessionErased
+from mnemolog.domain.aggregates.space import SpaceCreated, SpaceErased
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.streams import kind_of, own_id
+from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank
+from mnemolog.projections.views import keys
+
+FACTS = frozenset({SpaceCreated, SpaceErased, SessionCreated, SessionErased, PersonErasing, PersonErased})
+
+
+def view(fact: Fact) -> Sequence[Op]:
+    """Return what a fact of a space, a session or a person changes."""
+    match fact.payload:
+        case SpaceCreated(user=user):
+            return _trace(fact, {"space": own_id(fact.stream)}, ("spaces",), ("user", user))
+        case SessionCreated(space=space, participants=people):
+            return _trace(fact, {"space": space}, ("space", space), *(("user", user) for user in dict.fromkeys(people)))
+        case SpaceErased(took=took) | SessionErased(took=took) if any(gone.version == 0 for gone in took):
+            return [Drop(_key(fact))]
+        case (
+            PersonErasing(extent=Extent(request=str() as request) as extent)
+            | PersonErased(extent=Extent(request=str() as request) as extent)
+        ):
+            return _trace(fact, {"extent": extent.model_dump(exclude_unset=True)}, ("request", request))
+        case _:
+            return []
+
+
+def _trace(fact: Fact, fields: dict[str, object], *indexes: tuple[str, ...]) -> Sequence[Op]:
+    key = _key(fact)
+    ranks = [Rank(key, str(n), keys.traces(fact.tenant, *index), fact.time) for n, index in enumerate(indexes)]
+    return [Put(key, {"stream": fact.stream, "created": fact.time, "source": fact.source.packed, **fields}), *ranks]
+
+
+def _key(fact: Fact) -> str:
+    return keys.trace(fact.tenant, kind_of(fact.stream), own_id(fact.stream))
