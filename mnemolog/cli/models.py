@@ -1,4 +1,4 @@
-"""`mnemolog models`: download the default embedding model, or prepare any model before the first start."""
+"""`mnemolog models`: download an embedding model, and prepare it before the first start."""
 
 from __future__ import annotations
 
@@ -7,41 +7,40 @@ import logging
 import os
 import sys
 import threading
+from dataclasses import replace
 
 from mnemolog.cli.terminal.options import common, sub, verbs
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime.process.setup import silence
-from mnemolog.runtime.search.model import new_models
+from mnemolog.runtime.search.model import load_embedder, new_models
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
 _FOLDER = "the folder of prepared models (default: that of the settings)"
 
 
-def get(settings: Settings, options: argparse.Namespace) -> int:  # noqa: ARG001 -- the settings hold all of them
-    """Download and prepare the default model; return the exit code. Raises Unavailable, WrongFilesError, OSError."""
-    from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, MissingModelError, WrongFilesError, folder_of
-    from mnemolog.projections.embedding.model_hub import download
-    from mnemolog.projections.embedding.prepared_models import folder_for, prepare
+def get(settings: Settings, options: argparse.Namespace) -> int:
+    """Download and prepare a model, or try its endpoint; return the exit code. Raises MnemologError."""
+    from mnemolog.projections.embedding.model_files import fetch_files, find_builtin, has_files
 
-    silence()
-    try:
-        folder_of(DEFAULT_MODEL)
-    except (MissingModelError, WrongFilesError):
-        download()
-    models = new_models(settings)
-    prepare(DEFAULT_MODEL, models)
-    sys.stdout.write(f"{folder_for(DEFAULT_MODEL, models)}\n")
-    return 0
+    model = options.model or settings.model
+    if not has_files(model):
+        embedder = load_embedder(replace(settings, model=model))
+        sys.stdout.write(f"{model} needs no download; it gives vectors of {embedder.dimension} numbers\n")
+        return 0
+    if builtin := find_builtin(model):
+        fetch_files(builtin)
+    return run(settings, options)
 
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
     """Prepare a model; return the exit code. Raises Unavailable, BadConfiguration."""
+    from mnemolog.projections.embedding.model_files import find_builtin, has_files
     from mnemolog.projections.embedding.prepared_models import folder_for, prepare
     from mnemolog.projections.embedding.torch_export import UnexportableError
 
     model = options.model or settings.model
-    if model == "hashing":  # `hashing` is no model on the hub
-        message = "MNEMOLOG_MODEL (or --model) is `hashing`, which is computed and has nothing to export; name a model"
+    if not has_files(model):
+        message = f"MNEMOLOG_MODEL (or --model) is `{model}`, which has no files to export; name another model"
         raise BadConfiguration(message)
     silence()
     if options.attached:
@@ -52,7 +51,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         prepare(model, models)
     except (UnexportableError, OSError) as error:
         if not options.attached:
-            message = f"{model} can only run on PyTorch: {error}"
+            message = f"{model} {'cannot be prepared' if find_builtin(model) else 'can only run on PyTorch'}: {error}"
             raise Unavailable(message) from error
         sys.stdout.write(f"{error}\n")
         return 1
@@ -69,13 +68,12 @@ def _end_with_the_pipe() -> None:
 def add_models(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog models`."""
     group = verbs(parser)
-    download = sub(group, "get", "download the default model from the Hugging Face hub, check its digest, prepare it")
-    download.add_argument("--models", metavar="DIR", help=_FOLDER)
-    common(download)
-    download.set_defaults(run=get)
+    download = sub(group, "get", "download the embedding model from the Hugging Face hub, or repair it, and prepare it")
+    download.set_defaults(run=get, attached=False)
     export = sub(group, "export", "prepare a model for ONNX Runtime; otherwise a server does so at its first start")
-    export.add_argument("--model", help="the embedding model, as MNEMOLOG_MODEL would name it (default: the one set)")
-    export.add_argument("--models", metavar="DIR", help=_FOLDER)
     export.add_argument("--attached", action="store_true", help=argparse.SUPPRESS)  # a server started it
-    common(export)
     export.set_defaults(run=run)
+    for command in (download, export):
+        command.add_argument("--model", help="the model, as MNEMOLOG_MODEL would name it (default: the one set)")
+        command.add_argument("--models", metavar="DIR", help=_FOLDER)
+        common(command)

@@ -1,4 +1,4 @@
-"""The default model, prepared for ONNX Runtime from its weights: a second's work, without PyTorch."""
+"""The built-in models, prepared for ONNX Runtime from their weights: seconds of work, without PyTorch."""
 
 from __future__ import annotations
 
@@ -9,50 +9,50 @@ from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, folder_of, revision_of
+from mnemolog.projections.embedding.model_files import fetch_files, find_files, revision_of, split
+from mnemolog.projections.embedding.model_hub import ENGLISH, BuiltinModel
 from mnemolog.projections.embedding.onnx_model import GRAPH, MANIFEST, TOKEN_GRAPH, TOKENIZER, ModelExport
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
 REFERENCE = Path(__file__).with_name("minilm_reference.json")
-"""A few texts with the vectors that sentence-transformers gives them."""
-_DIMENSION, _WINDOW = 384, 256
+"""For each model, a few texts with the vectors that sentence-transformers gives them."""
+_DIMENSION = 384
 _LIBRARIES = ("onnx", "onnxruntime")
 
 
-def reference() -> Mapping[str, list[float]]:
+def reference(builtin: BuiltinModel) -> Mapping[str, list[float]]:
     """Return texts with the vectors that the model must reproduce within a distance of 0.00001."""
-    return dict(json.loads(REFERENCE.read_bytes()))
+    return dict(json.loads(REFERENCE.read_bytes())[builtin.repository])
 
 
-def write(folder: Path) -> None:
+def write(model: str, builtin: BuiltinModel, folder: Path) -> None:
     """Write the model's graph, tokenizer and manifest into a folder. Raises WrongFilesError, MissingModelError."""
     import onnx
     from safetensors.numpy import load_file
 
     from mnemolog.projections.embedding.minilm_graph import INPUTS, sentence_graph
 
-    files = folder_of(DEFAULT_MODEL)
-    if files is None:  # the default model always has a folder
-        message = f"{DEFAULT_MODEL} has no files"
-        raise FileNotFoundError(message)
+    if builtin is not ENGLISH:  # whoever names a model on the hub has asked for it
+        fetch_files(builtin)
+    files = find_files(builtin)
     graph = sentence_graph(load_file(files / "model.safetensors"))
     # Weights in a file of their own are mapped, not read: 80 MiB less.
     onnx.save_model(graph, folder / GRAPH, save_as_external_data=True, location=f"{GRAPH}.data", size_threshold=1024)
     shutil.copyfile(files / "tokenizer.json", folder / TOKENIZER)
-    said = ModelExport(
-        model=f"{DEFAULT_MODEL}@{revision_of(DEFAULT_MODEL)}",
+    manifest = ModelExport(
+        model=f"{split(model)[0]}@{revision_of(model) or builtin.revisions[0]}",
         dimension=_DIMENSION,
-        window=_WINDOW,
+        window=builtin.window,
         prompt="",
         inputs=list(INPUTS),
         padding={"input_ids": 0},
         left=False,
-        proof=dict(reference()),
+        proof=dict(reference(builtin)),
         made_with={library: metadata.version(library) for library in _LIBRARIES},
     )
-    (folder / MANIFEST).write_text(said.text(), "utf-8")
+    (folder / MANIFEST).write_text(manifest.text(), "utf-8")
     write_token_graph(folder)
 
 

@@ -1,4 +1,4 @@
-"""Write the default model as an ONNX graph, from its weights: token ids in, vectors of length 1 out.
+"""Write a built-in model as an ONNX graph, from its weights: token ids in, vectors of length 1 out.
 
 The model is a BERT encoder; a text's vector is the mean of the last layer over its tokens. Writing the graph takes a
 second and needs no PyTorch. Attention is a single operator of ONNX Runtime, which is faster than a dozen standard ones.
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     Weights = Mapping[str, NDArray[np.float32]]
 
 INPUTS = ("input_ids", "attention_mask")
-_LAYERS, _HEADS, _EPSILON = 6, 12, 1e-12
+_HEADS, _EPSILON = 12, 1e-12
 _RUNTIME = "com.microsoft"
 _VERSIONS = {"": 17, _RUNTIME: 1}
 _IR_VERSION = 9
@@ -31,7 +31,8 @@ def sentence_graph(weights: Weights) -> ModelProto:
     graph = _Graph(weights)
     mask = graph.node("Cast", "attention_mask", to=TensorProto.INT32)
     hidden = _embedded(graph)
-    for number in range(_LAYERS):
+    layers = sum(name.endswith("attention.self.query.weight") for name in weights)
+    for number in range(layers):
         hidden = _layer(graph, f"encoder.layer.{number}", hidden, mask)
     _pooled(graph, hidden)
     return graph.model()

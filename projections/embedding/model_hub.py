@@ -1,6 +1,6 @@
-"""The default model's files on the Hugging Face hub, and in the hub's cache on this machine.
+"""The built-in models' files on the Hugging Face hub, and in the hub's cache on this machine.
 
-1. Only `download` uses the network, and only `mnemolog models get` calls it.
+1. Only `download` uses the network. For the default model, only `mnemolog models get` calls it.
 2. The hub's own client downloads, so its settings apply: `HF_HOME`, `HF_ENDPOINT`, proxies.
 3. Nothing here decides whether the files are the right ones: `model_files` compares their digests.
 """
@@ -10,13 +10,14 @@ from __future__ import annotations
 import logging
 import sys
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from mnemolog.domain.values.errors import Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
 REPOSITORY = "sentence-transformers/all-MiniLM-L6-v2"
 REVISIONS = ("1110a243fdf4706b3f48f1d95db1a4f5529b4d41", "main")
@@ -26,22 +27,52 @@ _PAUSES = (2, 5)
 """How many seconds pass before it is tried again, when the hub did not answer."""
 
 
-def cached() -> Iterator[Path]:
+@dataclass(frozen=True, slots=True)
+class BuiltinModel:
+    """A model that is prepared from its weights, without PyTorch. `window` is in tokens."""
+
+    repository: str
+    revisions: tuple[str, str]
+    digests: Mapping[str, str]
+    window: int
+
+
+ENGLISH = BuiltinModel(
+    REPOSITORY,
+    REVISIONS,
+    {
+        "model.safetensors": "53aa51172d142c89d9012cce15ae4d6cc0ca6895895114379cacb4fab128d9db",
+        "tokenizer.json": "be50c3628f2bf5bb5e3a7f17b1f74611b2561a3a27eeab05e5aa30f411572037",
+    },
+    window=256,
+)
+MULTILINGUAL = BuiltinModel(
+    "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2",
+    ("e8f8c211226b894fcb81acc59f3b34ba3efd5f42", "main"),
+    {
+        "model.safetensors": "eaa086f0ffee582aeb45b36e34cdd1fe2d6de2bef61f8a559a1bbc9bd955917b",
+        "tokenizer.json": "2c3387be76557bd40970cec13153b3bbf80407865484b209e655e5e4729076b8",
+    },
+    window=128,
+)
+
+
+def cached(model: BuiltinModel) -> Iterator[Path]:
     """Yield the folders of this machine's cache that may have the model, without using the network."""
-    for revision in REVISIONS:
+    for revision in model.revisions:
         try:
-            yield _snapshot(revision, local_files_only=True)
+            yield _snapshot(model, revision, local_files_only=True)
         except OSError:
             continue
 
 
-def download() -> None:
-    """Download the model's files into the hub's cache. Raises Unavailable if the hub does not give them."""
+def download(model: BuiltinModel, *, force: bool) -> None:
+    """Download a model's files into the hub's cache; with `force`, also those that it has. Raises Unavailable."""
     for pause in (*_PAUSES, None):
         reasons = []
-        for revision in REVISIONS:
+        for revision in model.revisions:
             try:
-                _snapshot(revision)
+                _snapshot(model, revision, force_download=force)
             except Exception as error:  # noqa: BLE001 -- the client's errors have no base class in common
                 reasons.append(str(error.__cause__ or error).strip().partition("\n")[0].rstrip("."))
             else:
@@ -49,17 +80,17 @@ def download() -> None:
         if pause is not None:
             time.sleep(pause)
     message = (
-        f"{REPOSITORY} could not be downloaded from the Hugging Face hub ({reasons[0]}). Try again later, or run"
+        f"{model.repository} could not be downloaded from the Hugging Face hub ({reasons[0]}). Try again later, or run"
         " `mnemolog models get --models DIR` on a machine that reaches it, copy DIR here and name it in MNEMOLOG_MODELS"
     )
     raise Unavailable(message)
 
 
-def _snapshot(revision: str, **options: Any) -> Path:
+def _snapshot(model: BuiltinModel, revision: str, **options: Any) -> Path:
     from huggingface_hub import snapshot_download
     from huggingface_hub.utils.tqdm import disable_progress_bars
 
     logging.getLogger("httpx").setLevel(logging.WARNING)  # it tells of each request
     if not sys.stderr.isatty():
         disable_progress_bars()
-    return Path(snapshot_download(REPOSITORY, revision=revision, allow_patterns=_FILES, **options))
+    return Path(snapshot_download(model.repository, revision=revision, allow_patterns=_FILES, **options))

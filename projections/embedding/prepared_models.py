@@ -1,6 +1,6 @@
 """Embedding models prepared for ONNX Runtime: each is made once, in a folder that all servers of a user share.
 
-1. The default model is written from its weights. Any other is exported by PyTorch, which takes longer.
+1. A built-in model is written from its weights. Any other is exported by PyTorch, which takes longer.
 2. A model is written to a draft folder, must reproduce the vectors of sentence-transformers, and is then renamed. Of
    several processes, one makes it and the others wait. Drafts left by killed processes are deleted.
 3. If a model cannot be exported, that is remembered until the version of a library changes.
@@ -8,24 +8,22 @@
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import json
-import os
 import re
 import secrets
 import shutil
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from importlib import metadata
 from typing import TYPE_CHECKING
 
+from mnemolog.files import FileLock, fsync_path
 from mnemolog.projections.embedding import minilm, torch_export
-from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, revision_of, split
+from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, find_builtin, revision_of, split
 from mnemolog.projections.embedding.onnx_model import TOKEN_GRAPH, ModelExport, OnnxEmbedder, Unusable
 from mnemolog.projections.embedding.torch_export import UnexportableError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
     from pathlib import Path
 
 _LIBRARIES = ("torch", "transformers", "sentence-transformers", "onnx", "onnxscript", "onnxruntime")
@@ -66,7 +64,7 @@ def prepare(model: str, models: Path) -> OnnxEmbedder:
     """
     folder = folder_for(model, models)
     models.mkdir(parents=True, exist_ok=True)
-    with _alone(folder):
+    with FileLock(folder.with_name(f"{folder.name}.lock")):
         try:
             return OnnxEmbedder(folder)
         except Unusable:
@@ -76,18 +74,18 @@ def prepare(model: str, models: Path) -> OnnxEmbedder:
         draft = models / f".{folder.name}.{secrets.token_hex(4)}"
         draft.mkdir()
         try:
-            made = _made(model, draft)
+            _write_draft(model, draft)
             for path in (*draft.iterdir(), draft):
-                _force(path)
+                fsync_path(path)
             _refusal(folder).unlink(missing_ok=True)
             draft.rename(folder)
-            _force(models)
+            fsync_path(models)
         except UnexportableError as error:
             _refusal(folder).write_text(json.dumps({"reason": str(error), "made_with": _versions()}), "utf-8")
             raise
         finally:
             shutil.rmtree(draft, ignore_errors=True)
-    return made
+    return OnnxEmbedder(folder)
 
 
 def refusal(model: str, models: Path) -> str | None:
@@ -99,14 +97,14 @@ def refusal(model: str, models: Path) -> str | None:
         return None
 
 
-def _made(model: str, draft: Path) -> OnnxEmbedder:
-    """Write a prepared model into a folder, and load it. Raises what `prepare` raises."""
-    if split(model)[0] == DEFAULT_MODEL:
-        minilm.write(draft)
+def _write_draft(model: str, draft: Path) -> None:
+    """Write a prepared model into a folder, and check it. Raises what `prepare` raises."""
+    if builtin := find_builtin(model):
+        minilm.write(model, builtin, draft)
     else:
         torch_export.write(model, draft)
     try:
-        return OnnxEmbedder(draft)
+        OnnxEmbedder(draft)  # not kept: Windows does not rename open files
     except Unusable as error:
         raise UnexportableError(str(error).replace(str(draft), "the draft")) from error
 
@@ -124,20 +122,3 @@ def _versions() -> dict[str, str]:
 
 def _refusal(folder: Path) -> Path:
     return folder.with_name(f"{folder.name}.refused.json")
-
-
-@contextmanager
-def _alone(folder: Path) -> Iterator[None]:
-    """Let only one process at a time prepare this model. The lock ends with the process."""
-    with folder.with_name(f"{folder.name}.lock").open("ab") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
-
-
-def _force(path: Path) -> None:
-    """Flush a file, or the entries of a folder, to disk."""
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

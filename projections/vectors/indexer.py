@@ -35,6 +35,7 @@ from mnemolog.domain.ports.storage import (
     Vectors,
     embedded_part,
 )
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import own_id
@@ -142,7 +143,11 @@ class Indexer:
             return 0  # the store was lost between the reads, so a missing row means nothing
         self._looked, self._gone = max(self._looked, records[-1].offset + 1), set()
         self._next_look = begun + _BETWEEN
-        points = await self._embedded([one for one in wanted if not self._is_ahead(one)], self._overtake)
+        try:
+            points = await self._embedded([one for one in wanted if not self._is_ahead(one)], self._overtake)
+        except Unavailable:
+            await self._apply_removals(end)
+            raise
         if points is None:
             return 0
         points = [point for point in points if not self._is_over(point)]
@@ -178,6 +183,15 @@ class Indexer:
             await self._vectors.apply(self._partition, (), (), stored)
         self.offset = self._stored = self._looked = stored
         self._ahead.clear()
+
+    async def _apply_removals(self, end: int) -> None:
+        """Apply the removals before `end`, so that no erasure waits for an endpoint that is away."""
+        offset = self.offset
+        while offset < end and (records := await self._log.facts(self._partition, offset, _LOOK)):
+            _, gone = changes(records)
+            if gone and (stored := await self._vectors.stored(sorted(gone))):
+                await self._vectors.apply(self._partition, (), stored, self._stored)
+            offset = records[-1].offset + 1
 
     async def _overtake(self) -> None:
         """Look ahead now and then while a batch is being embedded."""
@@ -292,6 +306,8 @@ def _next(steps: Steps) -> Sequence[Encoding] | Exception | None:
         return next(steps)
     except StopIteration as ended:
         return cast("Sequence[Encoding]", ended.value)
+    except Unavailable:  # says nothing about these texts, so they must not be skipped
+        raise
     except Exception as error:  # noqa: BLE001 -- no error of a model may stop the partition
         return error
 

@@ -24,6 +24,7 @@ from mnemolog.runtime.settings.settings import Settings
 
 _log = logging.getLogger(__name__)
 _LOOK = 0.05
+_RETRY = 1.0
 _TOLD = f"{NOT_LOADED}; the server's log says why"
 """The message for clients. The reason is only logged, because it may name files of the server."""
 
@@ -31,14 +32,19 @@ _TOLD = f"{NOT_LOADED}; the server's log says why"
 def load_embedder(settings: Settings) -> Embedder:
     """Load the embedding model in the settings. A model that is not prepared on this machine is prepared first.
 
-    For the default model, this takes a second. Any other model is exported, which takes half a minute or more. If that
+    For a built-in model, this takes seconds. Any other model is exported, which takes half a minute or more. If that
     is impossible, it runs on PyTorch. Raises MnemologError, OSError, and ModuleNotFoundError for a missing library.
     """
+    from mnemolog.projections.embedding.model_files import API_PREFIX
     from mnemolog.projections.embedding.torch_export import UnexportableError
     from mnemolog.projections.embedding.torch_model import HashingEmbedder, SentenceTransformerEmbedder
 
     if settings.model == "hashing":
         return HashingEmbedder()
+    if settings.model.startswith(API_PREFIX):
+        from mnemolog.runtime.search.endpoint import EndpointEmbedder
+
+        return EndpointEmbedder(settings.model, settings.embed_url, settings.embed_key)
     silence()
     if settings.embedder == "onnx":
         try:
@@ -96,7 +102,7 @@ def new_models(settings: Settings) -> Path:
 
 def _prepared(settings: Settings) -> Embedder:
     """Load the prepared model. If no folder has it, prepare it first."""
-    from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, split
+    from mnemolog.projections.embedding.model_files import find_builtin
     from mnemolog.projections.embedding.onnx_model import Unusable
     from mnemolog.projections.embedding.prepared_models import load, prepare
 
@@ -104,7 +110,7 @@ def _prepared(settings: Settings) -> Embedder:
         with suppress(Unusable):
             return load(settings.model, place)
     models = new_models(settings)
-    if split(settings.model)[0] != DEFAULT_MODEL:
+    if find_builtin(settings.model) is None:
         _export(settings.model, models)
     return prepare(settings.model, models)
 
@@ -162,6 +168,7 @@ class Loading:
         self._embedder: Embedder | None = None
         self._vectors: Vectors | None = None
         self.failed: str | None = None
+        self._waiting = ""
 
     def load(self, wanted: Callable[[], bool] = lambda: True) -> None:
         """Load both on the caller's thread. If that fails, searches report it, and writes still work.
@@ -169,7 +176,7 @@ class Loading:
         If the index is not `wanted` any more once the model is there, it is left closed.
         """
         try:
-            self._embedder = self._load()
+            self._load_model(wanted)
             with suppress(Unavailable):  # the indexing thread tries again
                 if wanted():
                     self.open()
@@ -178,6 +185,17 @@ class Loading:
             self.failed = f"{NOT_LOADED}: {missing or error}"
             known = missing is not None or isinstance(error, MnemologError)
             _log.error("search is not available: %s", missing or error, exc_info=None if known else error)
+
+    def _load_model(self, wanted: Callable[[], bool]) -> None:
+        """Load the model. Its endpoint may start later than this process, so that is waited for."""
+        while self._embedder is None and wanted():
+            try:
+                self._embedder = self._load()
+            except Unready as error:
+                if self._waiting != str(error):
+                    _log.warning("search waits: %s", error)
+                self._waiting = str(error)
+                time.sleep(_RETRY)
 
     def open(self) -> None:
         """Open the index. Raises Unavailable if another process has it open."""
@@ -245,8 +263,8 @@ class Loading:
 
     def _model(self) -> Embedder:
         if self._embedder is None:
-            message = _TOLD if self.failed else "the embedding model is still being loaded; try again shortly"
-            raise Unready(message)
+            waiting = self._waiting or "the embedding model is still being loaded; try again shortly"
+            raise Unready(_TOLD if self.failed else waiting)
         return self._embedder
 
     def _index(self) -> Vectors:

@@ -182,6 +182,10 @@ def _issuer(settings: Settings) -> Iterator[str]:
 
 def _extraction(settings: Settings) -> Iterator[str]:
     """Check the settings about the extraction of memories."""
+    if settings.embed_url and not _is_url(settings.embed_url, "http", "https"):
+        yield "MNEMOLOG_EMBED_URL must be a URL like http://127.0.0.1:11434/v1"
+    if settings.model.startswith("api:") and not settings.embed_url:
+        yield f"MNEMOLOG_MODEL is {settings.model}, but MNEMOLOG_EMBED_URL names no server"
     if settings.extract_url and not _is_url(settings.extract_url, "http", "https"):
         yield f"MNEMOLOG_EXTRACT_URL must be a URL like http://127.0.0.1:11434/v1, not {settings.extract_url!r}"
     if settings.extract_url and not settings.extract_model:

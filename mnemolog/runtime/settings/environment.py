@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 if TYPE_CHECKING:
     from mnemolog.runtime.settings.settings import Settings
 
-_OF_MODELS = ("model", "models", "embedder")
+_OF_MODELS = ("model", "models", "embedder", "embed_url", "embed_key")
 
 
 class ServerAddress(NamedTuple):

@@ -24,6 +24,7 @@ SECRETS = frozenset(
         "qdrant_key",
         "metrics_token",
         "extract_key",
+        "embed_key",
     }
 )
 """Settings that are never shown. Each may also be read from a file, with `…_file`."""
@@ -71,12 +72,14 @@ class Settings:
         int, "how many requests may come at once before that limit applies; 0 is twice the rate"
     ] = 0
     model: Annotated[
-        str, "the embedding model, NAME or NAME@REVISION: the default one, a hub's, a folder, or `hashing` (tests)"
+        str, "the embedding model, NAME or NAME@REVISION: built in, a hub's, a folder, api:NAME, `hashing` (tests)"
     ] = "all-MiniLM-L6-v2"
     models: Annotated[
         str, "the folder of prepared embedding models; without one, `mnemolog/models` in the user's cache folder"
     ] = ""
     embedder: Annotated[str, "what runs the embedding model: onnx (ONNX Runtime) or torch (PyTorch)"] = "onnx"
+    embed_url: Annotated[str, "the URL that runs a model named api:NAME: OpenAI's protocol, up to /v1"] = ""
+    embed_key: Annotated[str, "the API key for it, if it requires one"] = field(default="", repr=False)
     never: Annotated[bool, "allow lifecycle strategies with the trigger `never`"] = False
     command_days: Annotated[int, "days for which commands are kept after their decision"] = 7
     grace_days: Annotated[int, "days for which soft-deleted data is kept before it is erased"] = 30

@@ -17,7 +17,7 @@ import pytest
 
 from mnemolog.domain.ports.storage import Embedder, Point, Scope
 from mnemolog.projections.edge_index.index import EdgeVectors
-from mnemolog.projections.embedding import minilm, prepared_models, torch_export
+from mnemolog.projections.embedding import minilm, model_hub, prepared_models, torch_export
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, folder_of
 from mnemolog.projections.embedding.onnx_model import GRAPH, MANIFEST, TOKEN_GRAPH, TOKENIZER, OnnxEmbedder, Unusable
 from mnemolog.projections.embedding.prepared_models import folder_for, prepare, refusal
@@ -168,7 +168,7 @@ def test_another_format_is_not_read(copy: Path) -> None:
 
 def test_what_is_there_is_not_made_again(copy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A usable model stays as it is."""
-    monkeypatch.setattr(minilm, "write", lambda _: pytest.fail("it was there"))
+    monkeypatch.setattr(minilm, "write", lambda *_: pytest.fail("it was there"))
     assert prepare(DEFAULT_MODEL, copy.parent).dimension == 384
 
 
@@ -176,7 +176,7 @@ def test_a_model_whose_export_gives_other_vectors_is_refused(tmp_path: Path, mon
     """Nothing is put in place, the draft goes, and the reason is remembered until a library changes."""
 
     def write(model: str, folder: Path) -> None:
-        minilm.write(folder)
+        minilm.write(DEFAULT_MODEL, model_hub.ENGLISH, folder)
         said = json.loads((folder / MANIFEST).read_bytes())
         said["proof"] = dict(zip(said["proof"], reversed(said["proof"].values()), strict=True))
         (folder / MANIFEST).write_text(json.dumps(said))
@@ -220,10 +220,10 @@ from mnemolog.projections.embedding.prepared_models import prepare
 models, mark = map(Path, sys.argv[1:])
 write = minilm.write
 
-def marked(folder):
+def marked(*arguments):
     with mark.open("a") as file:
         file.write("made\\n")
-    write(folder)
+    write(*arguments)
 
 minilm.write = marked
 print(prepare("all-MiniLM-L6-v2", models).model)
