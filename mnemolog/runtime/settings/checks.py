@@ -41,6 +41,10 @@ _LEAST = {
     "retention_rate": 1,
     "grace_days": 0,
     "grant_hours": 1,
+    "qdrant_shards": 0,
+    "qdrant_replicas": 0,
+    "session_seconds": 6,
+    "handover_seconds": 0,
     "tenant_rate": 0,
     "tenant_burst": 0,
 }

@@ -176,6 +176,10 @@ class Settings:
     qdrant: Annotated[str, "the URL of a Qdrant server; without one, each gateway keeps its own index"] = ""
     qdrant_key: Annotated[str, "the API key for that server, if it requires one"] = field(default="", repr=False)
     qdrant_ca: Annotated[str, "a file of certificate authorities for Qdrant (https://), in PEM"] = ""
+    qdrant_shards: Annotated[int, "shards of a new collection in Qdrant; 0 is the server's default"] = 0
+    qdrant_replicas: Annotated[int, "copies of each shard of a new collection; 0 is the server's default"] = 0
+    session_seconds: Annotated[int, "seconds without a heartbeat after which others take a worker's partitions"] = 6
+    handover_seconds: Annotated[int, "the most seconds that a stopping sequencer works on while others catch up"] = 30
     health_port: Annotated[int, "the port of a worker's health page and metrics; 0 is none"] = 0
     topic_prefix: Annotated[str, "the prefix of every topic and transactional id in Kafka"] = ""
     accept_lost_commands: Annotated[
