@@ -21,10 +21,12 @@ from mnemolog.domain.aggregates.access import (
     RevokeToken,
     TokenTarget,
 )
+from mnemolog.domain.aggregates.learning import Learn
 from mnemolog.domain.aggregates.maintenance import (
     CompleteExtraction,
     ExecuteStrategy,
     ExpireRecord,
+    ExtractedTarget,
     Hide,
     HideTarget,
     RecordTarget,
@@ -61,6 +63,7 @@ from mnemolog.domain.aggregates.person import (
     Things,
 )
 from mnemolog.domain.aggregates.policy import RetentionChange, SetRetention, Tenant
+from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireExpired, RetireMemory
 from mnemolog.domain.aggregates.session_commands import (
     AppendEvents,
     CreateSession,
@@ -79,6 +82,7 @@ from mnemolog.domain.aggregates.session_commands import (
     VersionedSession,
 )
 from mnemolog.domain.aggregates.space import ByUser, CreateSpace, DeleteSpace, NewSpace, SpaceChange, UpdateSpace
+from mnemolog.domain.aggregates.undo import Undo
 from mnemolog.domain.erasure.owner import EraseOwner
 from mnemolog.domain.erasure.ranges import Erase, EraseRange, EraseTarget, ThingTarget
 
@@ -109,6 +113,31 @@ def update_memory(memory: str, *, expected: int | None = None, **fields: Any) ->
 def delete_memory(memory: str, *, expected: int | None = None) -> DeleteMemory:
     """Erase a memory."""
     return DeleteMemory(target=_memory(memory, expected))
+
+
+def retire_memory(memory, *, expected=None):
+    return RetireMemory(target=_memory(memory, expected))
+
+
+def restore_memory(memory, *, expected=None):
+    return RestoreMemory(target=_memory(memory, expected))
+
+
+def retire_expired(memory, cutoff):
+    return RetireExpired(target={"memory": memory, "cutoff": cutoff})
+
+
+def learn(messages, *texts, replaces=None, agent="bot", invoker="ann", group="chat", **fields):
+    """Learn texts that cite the first message. The first text `replaces` a memory: its id and version."""
+    parts = [{"content": text, "cites": messages[:1]} for text in texts]
+    if replaces and parts:
+        parts[0]["replaces"] = dict(zip(("id", "version"), replaces, strict=True))
+    target = {"agent": agent, "invoker": invoker, "group": group, "messages": messages, "model": "small", **fields}
+    return Learn(target=target, parts=parts)
+
+
+def undo(*steps, agent="bot", invoker="ann"):
+    return Undo(target={"agent": agent, "invoker": invoker, "undo": "undo-1"}, parts=steps)
 
 
 def _memory(memory: str, expected: int | None) -> MemoryTarget:
@@ -287,6 +316,6 @@ def execute(session: str, kind: Literal["soft_delete", "extract_memories"], as_o
     return ExecuteStrategy(target=TimerTarget(session=session, type=kind, as_of=as_of))
 
 
-def complete_extraction(space: str, session: str, user: str = "u1") -> CompleteExtraction:
+def complete_extraction(space: str, session: str, user: str = "u1", **fields: Any) -> CompleteExtraction:
     """Say that the memories of a session have been extracted."""
-    return CompleteExtraction(target=SessionTarget(space=space, user=user, session=session))
+    return CompleteExtraction(target=ExtractedTarget(space=space, user=user, session=session, **fields))

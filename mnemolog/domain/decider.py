@@ -10,18 +10,23 @@ from typing import Any
 
 from mnemolog.domain.aggregates import (
     access,
+    learning,
     maintenance,
     memory,
     message,
     person,
     policy,
+    retirement,
     session,
     session_commands,
     space,
+    undo,
 )
 from mnemolog.domain.aggregates.state import Acceptance, Decision, DecisionContext, Draft, StateReader, StreamHead
 from mnemolog.domain.codec import Envelope, canonical_part, seal
 from mnemolog.domain.erasure import hold, owner
+from mnemolog.domain.erasure import memory as memory_erasure
+from mnemolog.domain.erasure import message as message_erasure
 from mnemolog.domain.erasure import session as session_erasure
 from mnemolog.domain.erasure import space as space_erasure
 from mnemolog.domain.erasure.ranges import Erase, EraseRange, in_window
@@ -37,7 +42,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id, stream
 
 _ERASERS: dict[str, Callable[[StateReader, DecisionContext, EraseRange], Decision]] = {
-    "memory": memory.erase,
+    "memory": memory_erasure.erase,
     "session": session_erasure.erase,
     "space": space_erasure.erase,
     "contents": space_erasure.erase,
@@ -56,9 +61,9 @@ def _erase(seen: StateReader, case: DecisionContext, command: EraseRange) -> Dec
 def _gone(seen: StateReader, case: DecisionContext, command: Erase) -> Decision:
     kind, identifier = command.target.kind, command.target.id
     if kind == "memory":
-        return memory.delete(seen, case, memory.DeleteMemory(target=memory.MemoryTarget(memory=identifier)))
+        return memory_erasure.purge(seen, case, stream(case.tenant, kind, identifier), alone=command.target.alone)
     if kind == "message":
-        return message.delete(seen, case, message.DeleteMessage(target=message.MessageTarget(message=identifier)))
+        return message_erasure.purge(seen, case, identifier, alone=command.target.alone)
     return _GONE[kind](seen, case, stream(case.tenant, kind, identifier))
 
 
@@ -75,11 +80,16 @@ _DECIDERS: dict[type[Command], Callable[[StateReader, DecisionContext, Any], Dec
     memory.AddMemory: memory.add,
     memory.PutMemory: memory.put,
     memory.UpdateMemory: memory.update,
-    memory.DeleteMemory: memory.delete,
+    memory.DeleteMemory: memory_erasure.delete,
+    retirement.RetireMemory: retirement.retire,
+    retirement.RestoreMemory: retirement.restore,
+    retirement.RetireExpired: retirement.retire_expired,
     message.AddMessage: message.add,
     message.AddMessages: message.add,
-    message.DeleteConversation: message.delete_all,
-    message.DeleteMessage: message.delete,
+    message.DeleteConversation: message_erasure.delete_conversation,
+    message.DeleteMessage: message_erasure.delete,
+    learning.Learn: learning.learn,
+    undo.Undo: undo.undo,
     policy.SetRetention: policy.set_retention,
     access.CreateClient: access.create_client,
     access.RevokeClient: access.revoke_client,

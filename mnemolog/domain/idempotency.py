@@ -14,7 +14,9 @@ import hmac
 from collections.abc import Sequence
 
 from mnemolog.domain.aggregates import access, memory, message, person, policy, session_commands, space
+from mnemolog.domain.aggregates.learning import Learn
 from mnemolog.domain.aggregates.maintenance import CompleteExtraction
+from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireMemory
 from mnemolog.domain.aggregates.session import SessionDeleted, SessionErased, entry
 from mnemolog.domain.aggregates.state import (
     Acceptance,
@@ -29,6 +31,7 @@ from mnemolog.domain.aggregates.state import (
     StateReader,
 )
 from mnemolog.domain.aggregates.strategy import ExtractionCompleted
+from mnemolog.domain.aggregates.undo import Undo
 from mnemolog.domain.erasure import owner
 from mnemolog.domain.erasure.ranges import Erase, Erased, ThingTarget
 from mnemolog.domain.integrity import hash_chain
@@ -53,11 +56,17 @@ OPENS: dict[type[Command], str] = {
 """The commands that make an id, and the kind of stream that it names."""
 _ABOUT: dict[type[Command], str] = {**OPENS, memory.PutMemory: "memory", message.DeleteConversation: "group"}
 """The commands that name no stream, and the kind of the one that their facts stand in."""
+_WITH_SOURCE = b"source"
 _OPENED_ONCE = {"memory", "space", "session"}
 _LEAVES: dict[type[Command], Sequence[set[str]]] = {
     session_commands.DeleteSession: [{SessionDeleted.TYPE}],
     CompleteExtraction: [{ExtractionCompleted.TYPE}, {ExtractionCompleted.TYPE, SessionDeleted.TYPE}],
     space.DeleteSpace: [{space.SpaceDeleted.TYPE}],
+    RetireMemory: [{memory.MemoryRetired.TYPE}],
+    RestoreMemory: [{memory.MemoryRestored.TYPE}],
+    memory.DeleteMemory: [{memory.MemoryErased.TYPE}, {memory.MemoryDeleted.TYPE}],
+    message.DeleteMessage: [{message.MessageErased.TYPE}],
+    message.DeleteConversation: [{message.MessageErased.TYPE}, {memory.MemoryErased.TYPE}, {memory.MemoryDeleted.TYPE}],
     Erase: [
         {memory.MemoryErased.TYPE},
         {memory.MemoryDeleted.TYPE},
@@ -87,13 +96,26 @@ def same_parts(acceptance: Acceptance, parts: Sequence[bytes]) -> bool:
 
 def same_deed(acceptance: Acceptance, command: Command) -> bool:
     """Tell whether the accepted facts are of types that this command can lead to; True if some have been erased."""
-    done = {fact.kind for fact in acceptance.facts}
+    # Further facts about memories only follow from the first: lineages, and what was learned from a message.
+    done = {fact.kind for fact in acceptance.facts if fact.nth == 0 or kind_of(fact.stream) != "memory"}
     return type(command) not in _LEAVES or "" in done or done in _LEAVES[type(command)]
 
 
 def same_target(seen: StateReader, acceptance: Acceptance, tenant: str, command: Command) -> bool:
     """Tell whether a command has the same target as the accepted one, as far as the state still knows."""
-    first = acceptance.facts[0]
+    match command:
+        case Learn():
+            return acceptance.facts[-1].subject == message.entry(command.target.messages[-1])
+        case Undo():
+            return True  # its parts name what they change
+        case message.DeleteConversation() if kind_of(acceptance.facts[0].stream) == "memory":
+            # It erased only learned memories, and nothing says from which conversation they were.
+            return acceptance.facts[0].about == _WITH_SOURCE
+        case _:
+            return _same_first_fact(seen, acceptance.facts[0], tenant, command)
+
+
+def _same_first_fact(seen: StateReader, first: Answered, tenant: str, command: Command) -> bool:
     # A creation and an update may have equal parts; what is put under a key may have been either.
     either = isinstance(command, memory.PutMemory)
     misplaced = (
@@ -102,7 +124,7 @@ def same_target(seen: StateReader, acceptance: Acceptance, tenant: str, command:
     if misplaced or tenant_of(first.stream) != tenant:
         return False
     match command:
-        case memory.UpdateMemory() | memory.DeleteMemory():
+        case memory.UpdateMemory() | memory.DeleteMemory() | RetireMemory() | RestoreMemory():
             return first.stream == stream(tenant, "memory", command.target.memory)
         case message.DeleteMessage():
             return first.subject == message.entry(command.target.message)
@@ -180,6 +202,8 @@ def remember(seen: StateReader, fact: Fact, delta: Delta) -> None:
     """Add a fact to its command's acceptance, and drop the salts and digests of the facts that it erased."""
     if not fact.actor.startswith(WORKERS):
         about = access.credential_mark(seen, fact.payload)
+        if isinstance(fact.payload, memory.MemoryErased | memory.MemoryDeleted) and fact.payload.with_source:
+            about = _WITH_SOURCE
         answered = Answered(
             fact.nth, fact.stream, fact.version, fact.subject, fact.time, fact.salt, fact.digest, fact.of, about,
             "" if fact.digest else fact.payload.TYPE,

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from mnemolog.domain.values.view_ops import Append, Drop, Op, Put, Rank, Rescore, RowOp, Unrank
+from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, RowOp, Unrank
 from mnemolog.projections.redis_store.client import RedisCommand
 from mnemolog.projections.redis_store.packing import (
     Places,
@@ -144,6 +144,8 @@ def _fold(row: _Row, op: RowOp) -> None:
         case Rescore(_, family, score):
             if family in row.places:
                 row.places[family] = (row.places[family][0], score)
+        case Move():
+            row.places = {family: (op.rename(index), score) for family, (index, score) in row.places.items()}
         case Unrank(_, family):
             row.places.pop(family, None)
         case Drop():

@@ -19,7 +19,7 @@ from hashlib import blake2b
 from typing import Any
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.view_ops import Append, Drop, Op, Put, Rank, Rescore, RowOp, Unrank
+from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, RowOp, Unrank
 
 _AT_ONCE = (1, 8, 64, 512)
 """How many values a statement asks for: few forms of it, so that they stay prepared."""
@@ -110,7 +110,10 @@ class Batch:
             by_number[number].stood[family] = (index, score)
         for row in by_number.values():
             row.places = dict(row.stood)
-        names = {op.into for op in ops if isinstance(op, Rank)}
+        self._open_indexes({op.into for op in ops if isinstance(op, Rank)})
+
+    def _open_indexes(self, names: set[str]) -> None:
+        """Look up the ids of indexes, and create those that are missing."""
         self._indexes.update(each(self._db, "SELECT name, id FROM view_indexes WHERE name IN", names))
         for name in names - self._indexes.keys():
             made = self._db.execute("INSERT INTO view_indexes (name, size) VALUES (?, 0)", (name,)).lastrowid or 0
@@ -131,6 +134,12 @@ class Batch:
             case Rescore(_, family, score):
                 if family in row.places:
                     row.places[family] = (row.places[family][0], score)
+            case Move():
+                ids = [place[0] for place in row.places.values()]
+                found = each(self._db, "SELECT id, name FROM view_indexes WHERE id IN", ids)
+                into = {number: op.rename(name) for number, name in found}
+                self._open_indexes(set(into.values()))
+                row.places = {one: (self._indexes[into[number]], at) for one, (number, at) in row.places.items()}
             case Unrank(_, family):
                 row.places.pop(family, None)
             case Drop():

@@ -21,7 +21,7 @@ from mnemolog.domain.ports.storage import Checkpoint, Match, Store
 from mnemolog.domain.values import conditions
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import Position
-from mnemolog.domain.values.view_ops import Append, Drop, Op, Put, Rank, Rescore, Unrank
+from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.stores import sqlite
 from mnemolog.projections.stores.matching import meeting
 from mnemolog.projections.stores.row_cache import RowCache
@@ -176,6 +176,17 @@ async def test_put_merges_and_drop_removes(store: Store) -> None:
     await write(store, Drop("a"), Drop("never was"))
     await write(store, Put("a", {"y": 2}))
     assert await store.rows(0, ["a"]) == [{"y": 2}]
+
+
+@story
+async def test_a_row_moves_between_indexes_by_their_prefix(store: Store) -> None:
+    away, back = Move("a", "new/", "old/"), Move("a", "old/", "new/")
+    await write(store, Rank("a", "f", "new/ann", 3), Rank("a", "g", "all", 4), Rank("b", "f", "new/ann", 5), away)
+    await write(store, away, Move("nobody", "new/", "old/"))
+    assert [await keys(store, index) for index in ("new/ann", "old/ann", "all")] == [["b"], ["a"], ["a"]]
+    await write(store, back, away, back)
+    assert [entry[:2] for entry in await store.page(0, "new/ann")] == [(3, "a"), (5, "b")]
+    assert not await store.names(0, "old/")
 
 
 @story

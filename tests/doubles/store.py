@@ -8,7 +8,7 @@ from typing import Any
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row
-from mnemolog.domain.values.view_ops import Append, Drop, Op, Put, Rank, Rescore, Unrank
+from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.stores.matching import fits
 
 
@@ -119,6 +119,8 @@ def _one(rows: dict[str, dict[str, Any]], places: dict[tuple[str, str], tuple[st
         case Rescore(key, family, score):
             if (key, family) in places:
                 places[key, family] = (places[key, family][0], score)
+        case Move(key):
+            places.update({at: (op.rename(index), score) for at, (index, score) in places.items() if at[0] == key})
         case Unrank(key, family):
             places.pop((key, family), None)
         case Drop(key):

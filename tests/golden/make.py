@@ -170,6 +170,7 @@ def story() -> Telling:
     say(wishes.create_token("t-1", user="user-é", roles=[]))
     say(wishes.revoke_token("t-1"))
     _forget(told, owner)
+    _learn(told, owner)
     return told
 
 
@@ -202,6 +203,20 @@ def _forget(told: Telling, owner: dict[str, str]) -> None:
     say(wishes.close_person(held.subject))
     (erasing,) = say(wishes.erase_person("user-é"))
     say(wishes.close_person(erasing.subject, space.stream))
+
+
+def _learn(told: Telling, owner: dict[str, str]) -> None:
+    """Tell of retirement, learning and undo."""
+    say = told.say
+    (brief,) = say(wishes.add_memory("away", expires="2026-01-01T00:00:00Z", **owner))
+    say(wishes.retire_expired(brief.subject, brief.time), by="worker/retention")
+    say(wishes.restore_memory(brief.subject))
+    say(wishes.retire_memory(brief.subject, expected=3))
+    message = say(wishes.add_message("I live in Berlin", **owner))[0].subject.removeprefix("message/")
+    (berlin, _) = say(wishes.learn([message], "Lives in Berlin", tokens=321, **owner))
+    undone = {"memory": berlin.subject, "expected": 1, "standing": "undone"}
+    say(wishes.undo({"message": message, "withdrawn": True}, undone, **owner))
+    say(wishes.undo({"message": message, "withdrawn": False}, **owner))
 
 
 def golden() -> dict[Path, str]:

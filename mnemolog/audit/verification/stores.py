@@ -24,7 +24,7 @@ from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import own_id
-from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
+from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
 
 _ATTEMPTS = 50
 _AT_ONCE = 1_000
@@ -66,6 +66,9 @@ class Folded:
                     places = all_places.get(key, {})
                     if family in places:
                         places[family] = (places[family][0], score)
+                case Move(key):
+                    places = all_places.get(key, {})
+                    places.update({family: (op.rename(index), score) for family, (index, score) in places.items()})
                 case Unrank(key, family):
                     self.places.get(key, {}).pop(family, None)
                 case Drop(key):

@@ -5,7 +5,7 @@ A worker only proposes; `decide` checks each proposal against the state, so a la
 1. `ExecuteStrategy` runs a strategy that is due, each type at most once. If it is not due yet, or has nothing left to
    wait for, a fact puts its timer off or switches it off, so that it is not proposed again before.
 2. A due `extract_memories` is work for an agent. `CompleteExtraction` says that it is done and hides the session,
-   unless the strategy says `softDelete: false`. Nothing is deleted before that.
+   unless the strategy says `softDelete: false`. It is refused if events were written after those that were read.
 3. `ExpireRecord` erases a memory or message that is older than its tenant's policy allows. The policy lies in another
    slot, so the proposal carries its version and the cutoff; `decide` compares the record's own time of creation.
 4. `Hide` repeats a soft deletion in data restored from a backup (docs/backup.md). It needs ids alone, as the list of
@@ -24,12 +24,16 @@ from mnemolog.domain.aggregates.session_commands import SessionTarget
 from mnemolog.domain.aggregates.space import SpaceDeleted, no_space
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, SessionState, SpaceState, StateReader
 from mnemolog.domain.aggregates.strategy import ExtractionCompleted, StrategyKind, StrategyRearmed, deadline, hides
+from mnemolog.domain.erasure import memory as memory_erasure
+from mnemolog.domain.erasure import message as message_erasure
 from mnemolog.domain.values.outcomes import Reason, Rejected
-from mnemolog.domain.values.schema import Command, Id, Target
+from mnemolog.domain.values.schema import Command, Id, Instant, Target
 from mnemolog.domain.values.streams import stream, tenant_of
-from mnemolog.domain.values.times import to_text
+from mnemolog.domain.values.times import from_text, to_text
 
 EXTRACTION = "extract_memories"
+_CHECKED_EVENTS = 10_000
+"""How many of a session's last events are checked for changes when its extraction is completed."""
 
 
 class TimerTarget(Target):
@@ -48,11 +52,17 @@ class ExecuteStrategy(Command):
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
+class ExtractedTarget(SessionTarget):
+    """A session that was read. `through`: when the newest of the events that were read was written."""
+
+    through: Instant | None = None
+
+
 class CompleteExtraction(Command):
     """Say that the memories of a session have been extracted."""
 
     TYPE: ClassVar[str] = "session.complete-extraction.v1"
-    target: SessionTarget
+    target: ExtractedTarget
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
@@ -82,10 +92,17 @@ def complete(seen: StateReader, case: DecisionContext, command: CompleteExtracti
     if EXTRACTION not in state.fired or state.extracted:
         return Rejected(Reason.NOT_FOUND, "no extraction of memories is waiting in this session")
     name = stream(case.tenant, "session", command.target.session)
+    if command.target.through is not None and _has_newer_event(seen, name, state, from_text(command.target.through)):
+        return Rejected(Reason.STALE_EVENT, "events were added or changed after those that were read; read them first")
     drafts = [Draft(name, command.target.session, ExtractionCompleted())]
     if hides(state, EXTRACTION):
         drafts.append(Draft(name, command.target.session, SessionDeleted()))
     return drafts
+
+
+def _has_newer_event(seen: StateReader, name: str, state: SessionState, through: int) -> bool:
+    tokens = (seen.token(name, sequence) for sequence in reversed(range(state.next)[-_CHECKED_EVENTS:]))
+    return any(token is not None and token.live and token.at > through for token in tokens)
 
 
 class RecordTarget(Target):
@@ -113,12 +130,13 @@ def expire(seen: StateReader, case: DecisionContext, command: ExpireRecord) -> D
         if memory.live(seen, name) is None:
             return memory.missing()
         (first,) = seen.written(name, None, 1)
-        return _kept(case, first.time, target.cutoff) or memory.purge(seen, case, name)
+        return _kept(case, first.time, target.cutoff) or memory_erasure.purge(seen, case, name)
     found = message.readable(seen, case, target.id)
     if found is None:
         return message.missing()
-    name, written = found
-    return _kept(case, written[0].time, target.cutoff) or [message.purged(seen, case, name, written)]
+    _, written = found
+    # What was learned stays, or a short retention of messages would empty the memory.
+    return _kept(case, written[0].time, target.cutoff) or message_erasure.purge(seen, case, target.id, alone=True)
 
 
 def _kept(case: DecisionContext, created: int, cutoff: int) -> Rejected | None:

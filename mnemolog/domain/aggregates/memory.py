@@ -1,18 +1,17 @@
 """A memory: a text that an agent keeps about a user (the `invoker`), in a stream of its own.
 
-1. `DeleteMemory` erases. If a memory has more facts than one command may erase, `MemoryDeleted` hides it first, and the
-   retention worker erases it in steps.
+1. A memory is live until it is deleted, and current while it is neither retired nor expired. Readers get the current.
 2. A caller may give a memory a key. `PutMemory` replaces the memory with that key, or adds one. All memories of an
-   owner have one writer, so a key never names two live memories; deletion frees the key.
+   owner have one writer, so a key never names two current memories.
 3. A memory's version is the number of its facts, beginning with 1. A write that expects another version (`expected`, 0
    for no memory) is refused.
 """
 
 from __future__ import annotations
 
-from typing import Annotated, ClassVar, Self
+from typing import Annotated, Any, ClassVar, Literal, Self
 
-from pydantic import Field, model_validator
+from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from mnemolog.domain.aggregates.state import (
     Decision,
@@ -27,10 +26,24 @@ from mnemolog.domain.aggregates.state import (
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
-from mnemolog.domain.values.schema import Command, Id, Instant, Json, Name, Part, Payload, Target, sent
+from mnemolog.domain.values.schema import (
+    Command,
+    Expiry,
+    Id,
+    Instant,
+    Json,
+    Name,
+    Part,
+    Payload,
+    Target,
+    nonempty,
+    sent,
+)
 from mnemolog.domain.values.streams import own_id, stream
+from mnemolog.domain.values.times import from_text
 
 SeenVersion = Annotated[int, Field(ge=0)]
+Why = Literal["replaced", "removed", "undone", "expired"]
 _HIDDEN = 1_000
 """The most unfinished erasures of one owner that are looked up; in practice there are far fewer."""
 
@@ -59,11 +72,17 @@ class MemoryTarget(Target):
 
 
 class NewMemory(Part):
-    """A memory as the caller sent it. `created`: when it was first known, if it comes from another system."""
+    """A memory as the caller sent it.
+
+    `created`: when it was first known, if it comes from another system. `expires`: when it retires by itself.
+    `conversation`: the one in which it was written, so that an undo of that conversation finds it.
+    """
 
     content: Annotated[str, Field(min_length=1)]
     metadata: Json | None = None
     created: Instant | None = None
+    expires: Expiry | None = None
+    conversation: Name | None = None
 
 
 class MemoryChange(Part):
@@ -115,6 +134,16 @@ class DeleteMemory(Command):
 # ---- facts -----------------------------------------------------------------------------------------------------------
 
 
+class Learned(BaseModel):
+    """Where a memory was learned: the ids of its piece, of the messages that it cites, and of its lineage."""
+
+    model_config = ConfigDict(frozen=True, extra="ignore")
+    piece: str
+    cites: list[str]
+    model: str
+    lineage: str
+
+
 class MemoryAdded(Payload):
     """A memory was added."""
 
@@ -125,26 +154,57 @@ class MemoryAdded(Payload):
     metadata: Json | None = None
     created: str | None = None
     key: str | None = None
+    expires: str | None = None
+    conversation: str | None = None
+    learned: Learned | None = None
 
 
 class MemoryUpdated(Payload):
-    """Fields of a memory were replaced."""
+    """Fields of a memory were replaced. `original`: an undo has made it what was learned again."""
 
     TYPE: ClassVar[str] = "memory.memory-updated.v1"
     content: str = ""
     metadata: Json | None = None
+    expires: str | None = None
+    conversation: str | None = None
+    undo: str | None = None
+    original: bool = False
+
+
+class MemoryRetired(Payload):
+    """A memory has left lists and searches; `by` is its successor."""
+
+    TYPE: ClassVar[str] = "memory.memory-retired.v1"
+    why: Why
+    by: str | None = None
+    undo: str | None = None
+
+
+class MemoryRestored(Payload):
+    """A memory is current again, until `expires` if that is given.
+
+    `instead_of`: the successor that was undone or erased. `kept`: a caller wants it beside its successor.
+    """
+
+    TYPE: ClassVar[str] = "memory.memory-restored.v1"
+    expires: str | None = None
+    instead_of: str | None = None
+    kept: bool = False
+    undo: str | None = None
 
 
 class MemoryDeleted(Payload):
     """A memory is hidden until its facts are erased."""
 
     TYPE: ClassVar[str] = "memory.memory-deleted.v1"
+    with_source: bool = False
 
 
 class MemoryErased(ranges.Erased):
-    """Facts of a memory were erased."""
+    """Facts of a memory were erased. `with_source`: because the messages that it was learned from were."""
 
     TYPE: ClassVar[str] = "memory.erased.v1"
+    with_source: bool = False
 
 
 # ---- fold ------------------------------------------------------------------------------------------------------------
@@ -154,17 +214,19 @@ def evolve(seen: StateReader, state: MemoryState | None, fact: Fact, delta: Delt
     """Return the memory after one more fact. Earlier facts may be missing; the state is empty at first."""
     # A second `MemoryAdded` is of an id made twice: its command was repeated behind the window, by a clock set back.
     if state and state.owner and isinstance(fact.payload, MemoryAdded | MemoryDeleted | MemoryErased):
-        delta.owned[state.owner, state.ordinal] = None
-        if state.key:
-            delta.owned[state.key, state.ordinal] = None
+        for mark in filter(None, (state.owner, state.key, *state.sources)):
+            delta.owned[mark, state.ordinal] = None
     match fact.payload:
-        case MemoryAdded(agent=agent, invoker=invoker, key=text):
-            owner = owner_mark(seen, fact.tenant, agent, invoker)
-            delta.owned[owner, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
-            key = b"" if text is None else key_mark(seen, fact.tenant, agent, invoker, text)
-            if key:
-                delta.owned[key, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
-            return MemoryState(owner=owner, ordinal=fact.ordinal, key=key)
+        case MemoryAdded() as added:
+            state = _open(seen, fact, added)
+            for mark in filter(None, (state.owner, state.key, *state.sources)):
+                delta.owned[mark, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
+            return state
+        case MemoryRetired() | MemoryRestored() if state and state.key:
+            state = apply_change(state, fact.payload)
+            holder = None if state.retired else Owned(state.ordinal, fact.stream, fact.subject)
+            delta.owned[state.key, state.ordinal] = holder
+            return state
         case MemoryDeleted():
             return (state or MemoryState())._replace(deleted=True)
         case MemoryErased(ended=True):
@@ -172,7 +234,41 @@ def evolve(seen: StateReader, state: MemoryState | None, fact: Fact, delta: Delt
         case MemoryErased():
             return MemoryState(deleted=True)
         case _:
-            return state or MemoryState()
+            return apply_change(state or MemoryState(), fact.payload)
+
+
+def _open(seen: StateReader, fact: Fact, added: MemoryAdded) -> MemoryState:
+    whose = fact.tenant, added.agent, added.invoker
+    key = b"" if added.key is None else key_mark(seen, *whose, added.key)
+    state = MemoryState(owner_mark(seen, *whose), ordinal=fact.ordinal, key=key, expires=parse_expiry(added.expires))
+    if added.learned is None:
+        return state
+    sources = (
+        lineage_mark(seen, added.learned.lineage),
+        piece_mark(seen, added.learned.piece),
+        conversation_mark(seen, *whose, added.conversation or ""),
+    )
+    return state._replace(lineage=added.learned.lineage, sources=sources)
+
+
+def apply_change(state: MemoryState, change: Payload) -> MemoryState:
+    """Return a memory after it was updated, retired or restored."""
+    match change:
+        case MemoryUpdated() if state.lineage:
+            return state._replace(edited=not change.original)
+        case MemoryUpdated() if "expires" in change.model_fields_set:
+            return state._replace(expires=parse_expiry(change.expires))
+        case MemoryRetired(why=why, by=successor):
+            return state._replace(retired=why, successor=successor or "")
+        case MemoryRestored(expires=expires, kept=kept):
+            return state._replace(retired="", successor="", expires=parse_expiry(expires), kept=kept)
+        case _:
+            return state
+
+
+def parse_expiry(expires: str | None) -> int:
+    """Return an expiry in µs; 0 for none."""
+    return 0 if expires is None else from_text(expires)
 
 
 def owner_mark(seen: StateReader, tenant: str, agent: str, invoker: str) -> bytes:
@@ -183,6 +279,21 @@ def owner_mark(seen: StateReader, tenant: str, agent: str, invoker: str) -> byte
 def key_mark(seen: StateReader, tenant: str, agent: str, invoker: str, key: str) -> bytes:
     """Return the mark of a memory's key."""
     return seen.mark("memory", tenant, agent, invoker, key)
+
+
+def lineage_mark(seen: StateReader, lineage: str) -> bytes:
+    """Return the mark of the memories that replaced one another."""
+    return seen.mark("lineage", lineage)
+
+
+def piece_mark(seen: StateReader, piece: str) -> bytes:
+    """Return the mark of the memories that were learned from a piece."""
+    return seen.mark("piece", piece)
+
+
+def conversation_mark(seen: StateReader, tenant: str, agent: str, invoker: str, group: str) -> bytes:
+    """Return the mark of the memories that were learned from a conversation; they may outlive its messages."""
+    return seen.mark("learned", tenant, agent, invoker, group)
 
 
 # ---- decide ----------------------------------------------------------------------------------------------------------
@@ -197,18 +308,29 @@ def add(seen: StateReader, case: DecisionContext, command: AddMemory) -> Decisio
 
 
 def put(seen: StateReader, case: DecisionContext, command: PutMemory) -> Decision:
-    """Replace text and metadata of the memory with this key, or add a new one."""
+    """Replace text, metadata and expiry of the memory with this key, or add a new one."""
     target, (new,) = command.target, command.parts
-    # There can be several only while an erasure of the owner is not finished.
-    rows = seen.owned(key_mark(seen, case.tenant, target.agent, target.invoker, target.key), _HIDDEN)
-    name = next((row.stream for row in reversed(rows) if live(seen, row.stream) is not None), None)
+    name = find_by_key(seen, key_mark(seen, case.tenant, target.agent, target.invoker, target.key), case.at)
     if refusal := lost_update(seen, name, target.expected):
         return refusal
-    if name is not None:
-        return [Draft(name, own_id(name), MemoryUpdated(content=new.content, metadata=new.metadata), part=0)]
+    if name is not None and (state := live(seen, name)):
+        rare = nonempty(conversation=new.conversation) | expiry_change(state, new.expires)
+        return [Draft(name, own_id(name), MemoryUpdated(content=new.content, metadata=new.metadata, **rare), part=0)]
     identifier = case.new_id(0)
     payload = MemoryAdded(agent=target.agent, invoker=target.invoker, key=target.key, **sent(new))
     return [Draft(stream(case.tenant, "memory", identifier), identifier, payload, part=0)]
+
+
+def expiry_change(state: MemoryState, expires: str | None) -> dict[str, Any]:
+    """Return the field of an update that sets an expiry, or nothing if the memory neither has nor gets one."""
+    return {"expires": expires} if expires or state.expires else {}
+
+
+def find_by_key(seen: StateReader, key: bytes, at: int) -> str | None:
+    """Return the stream of the current memory with this mark of a key."""
+    # There can be several while an erasure of the owner is not finished, or expired ones are not yet retired.
+    rows = seen.owned(key, _HIDDEN) if key else ()
+    return next((row.stream for row in reversed(rows) if current(seen, row.stream, at)), None)
 
 
 def lost_update(seen: StateReader, name: str | None, expected: int | None) -> Rejected | None:
@@ -225,49 +347,21 @@ def lost_update(seen: StateReader, name: str | None, expected: int | None) -> Re
 def update(seen: StateReader, case: DecisionContext, command: UpdateMemory) -> Decision:
     """Replace the given fields. The last writer wins, unless the command names an expected version."""
     name = stream(case.tenant, "memory", command.target.memory)
-    if live(seen, name) is None:
+    if current(seen, name, case.at) is None:
         return missing()
     if refusal := lost_update(seen, name, command.target.expected):
         return refusal
     return [Draft(name, command.target.memory, MemoryUpdated(**sent(command.parts[0])), part=0)]
 
 
-def delete(seen: StateReader, case: DecisionContext, command: DeleteMemory) -> Decision:
-    """Erase at once what fits into one command; hide the rest first."""
-    name = stream(case.tenant, "memory", command.target.memory)
-    if live(seen, name) is None:
-        return missing()
-    return lost_update(seen, name, command.target.expected) or purge(seen, case, name)
-
-
-def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
-    """Erase a live memory, or hide it if it has too many facts for one command."""
-    if not ranges.reach(seen, name, None)[1]:
-        return [Draft(name, own_id(name), MemoryDeleted())]
-    return [purged(seen, case, name)[0]]
-
-
-def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:
-    """Erase the next range of a hidden memory."""
-    name = stream(case.tenant, "memory", command.target.id)
-    found = seen.stream(name)
-    if found is None or not isinstance(found.body, MemoryState):
-        return missing()
-    if not (found.body.deleted or ranges.is_erased(seen, found.body.owner, found.body.ordinal)):
-        return ranges.not_hidden()
-    return [purged(seen, case, name, ranges.room(command.target))[0]]
-
-
-def purged(seen: StateReader, case: DecisionContext, name: str, room: int | None = None) -> tuple[Draft, int]:
-    """Return the draft that erases a memory's first facts, at most `room` if given, and their number."""
-    written, all_of_it = ranges.reach(seen, name, None)
-    some = written[:room]
-    ended = all_of_it and len(some) == len(written)
-    return Draft(name, own_id(name), MemoryErased(took=ranges.took(seen, case, some), ended=ended)), len(some)
+def current(seen: StateReader, name: str, at: int) -> MemoryState | None:
+    """Return the state of a memory that readers get at a time (µs), else None."""
+    state = live(seen, name)
+    return state if state and state.is_current(at) else None
 
 
 def live(seen: StateReader, name: str) -> MemoryState | None:
-    """Return the state of a memory that readers can see, else None."""
+    """Return the state of a memory that is not being erased, else None."""
     found = seen.stream(name)
     if found is None or not isinstance(found.body, MemoryState) or found.body.deleted:
         return None

@@ -6,12 +6,14 @@
    numbered from 0.
 3. A message's number is in its fact, so erasing an earlier message renumbers none (guarantee 1).
 4. A message may carry the conversation's title; the newest one counts. So a title is erased with the messages.
+5. That a message was read by a model, or withdrawn, is a fact about this message, and is erased with it.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
-from typing import Annotated, Any, ClassVar, Literal
+from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 
 from pydantic import Field
 
@@ -32,10 +34,13 @@ from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.domain.values.schema import Command, Id, Instant, Json, Name, Part, Payload, Target, sent
-from mnemolog.domain.values.streams import own_id, stream, tenant_of
+from mnemolog.domain.values.streams import stream, tenant_of
 
 MessageRole = Literal["USER", "ASSISTANT", "SYSTEM", "TOOL"]
+SPOKEN_ROLES = frozenset({"USER", "ASSISTANT"})
 GIVEN_LIMIT = 100
+FACT_LIMIT = 50
+"""The most facts about one message; they are erased together."""
 
 # ---- commands --------------------------------------------------------------------------------------------------------
 
@@ -113,7 +118,7 @@ class DeleteMessage(Command):
 
 
 class MessageAdded(Payload):
-    """A message was added; `number` is its place in the conversation."""
+    """A message was added; `number` is its place in the conversation. `learn`: the learning worker is to read it."""
 
     TYPE: ClassVar[str] = "message.message-added.v1"
     agent: str
@@ -127,6 +132,32 @@ class MessageAdded(Payload):
     name: str | None = None
     title: str | None = None
     given: list[Given] | None = None
+    learn: bool = False
+
+
+class MessageRead(Payload):
+    """A model has read a message as part of `piece`; without one, it gave no valid answer.
+
+    The first message of a piece has the `tokens` that it cost.
+    """
+
+    TYPE: ClassVar[str] = "message.message-read.v1"
+    piece: str | None = None
+    tokens: int = 0
+
+
+class MessageWithdrawn(Payload):
+    """A message stays in its transcript, but is no longer searched, given or learned."""
+
+    TYPE: ClassVar[str] = "message.message-withdrawn.v1"
+    undo: str
+
+
+class MessageReinstated(Payload):
+    """A message is no longer withdrawn."""
+
+    TYPE: ClassVar[str] = "message.message-reinstated.v1"
+    undo: str
 
 
 class MessageErased(ranges.Erased):
@@ -138,6 +169,13 @@ class MessageErased(ranges.Erased):
 
 
 # ---- fold ------------------------------------------------------------------------------------------------------------
+
+
+class Status(NamedTuple):
+    """What later facts say about a message. The state has it only for messages that have such facts."""
+
+    withdrawn: bool = False
+    piece: str = ""
 
 
 def evolve(seen: StateReader, state: GroupState | None, fact: Fact, delta: Delta) -> GroupState | Ended:
@@ -156,13 +194,33 @@ def evolve(seen: StateReader, state: GroupState | None, fact: Fact, delta: Delta
                 delta.groups[message_of(gone.subject)] = None
                 if state.owner:
                     delta.owned[state.owner, gone.ordinal] = None
+            for subject, facts in Counter(gone.subject for gone in took).items():
+                if facts > 1:
+                    delta.keys[status_mark(seen, subject)] = None
             if not ended:
                 return GroupState(name=state.name, next=following, live=live, owner=state.owner)
             if state.name:
                 delta.keys[state.name] = None
             return Ended()
-        case _:
+        case change:
+            withdrawn, piece = read_status(seen, fact.subject) or Status()
+            if isinstance(change, MessageRead):
+                piece = change.piece or ""
+            else:
+                withdrawn = isinstance(change, MessageWithdrawn)
+            delta.keys[status_mark(seen, fact.subject)] = f"{withdrawn:d}{piece}"
             return state
+
+
+def read_status(seen: StateReader, subject: str) -> Status | None:
+    """Return a message's status; None if its only fact is the one that added it."""
+    packed = seen.key(status_mark(seen, subject))
+    return None if packed is None else Status(packed[0] == "1", packed[1:])
+
+
+def status_mark(seen: StateReader, subject: str) -> bytes:
+    """Return the mark of a message's status."""
+    return seen.mark("status", subject)
 
 
 def name_mark(seen: StateReader, tenant: str, agent: str, invoker: str, group: str) -> bytes:
@@ -191,36 +249,18 @@ def add(seen: StateReader, case: DecisionContext, command: AddMessage | AddMessa
     number = found.body.next if found and isinstance(found.body, GroupState) else 0
     name = name or stream(case.tenant, "group", case.new_id(0))
     whose: dict[str, Any] = {"agent": target.agent, "invoker": target.invoker, "group": target.group}
-    return [
-        Draft(name, entry(case.new_id(nth)), MessageAdded(**whose, number=number + nth, **sent(part)), part=nth)
-        for nth, part in enumerate(command.parts)
-    ]
-
-
-def delete_all(seen: StateReader, case: DecisionContext, command: DeleteConversation) -> Decision:
-    """Erase the messages of a conversation, as many as one command may erase."""
-    name = group_of(seen, case, command.target)
-    found = seen.stream(name) if name else None
-    if name is None or found is None or not isinstance(found.body, GroupState):
-        return no_conversation()
-    written, _ = ranges.reach(seen, name, None)
-    if not written or ranges.is_erased(seen, found.body.owner, written[-1].ordinal):
-        return no_conversation()
-    return [purged(seen, case, name, written)]
+    drafts = []
+    for nth, part in enumerate(command.parts):
+        fields = sent(part)
+        if case.rules.learning and part.role in SPOKEN_ROLES and part.created is None:  # not for imports
+            fields["learn"] = True
+        drafts.append(Draft(name, entry(case.new_id(nth)), MessageAdded(**whose, number=number + nth, **fields), nth))
+    return drafts
 
 
 def group_of(seen: StateReader, case: DecisionContext, talk: Conversation) -> str | None:
     """Return the stream of a conversation, None where it has no message."""
     return seen.key(name_mark(seen, case.tenant, talk.agent, talk.invoker, talk.group))
-
-
-def delete(seen: StateReader, case: DecisionContext, command: DeleteMessage) -> Decision:
-    """Erase one message: a single fact, as messages are never updated."""
-    found = readable(seen, case, command.target.message)
-    if found is None:
-        return missing()
-    name, written = found
-    return [purged(seen, case, name, written)]
 
 
 def readable(seen: StateReader, case: DecisionContext, message: str) -> tuple[str, Sequence[Written]] | None:
@@ -229,18 +269,14 @@ def readable(seen: StateReader, case: DecisionContext, message: str) -> tuple[st
     found = seen.stream(name) if name and tenant_of(name) == case.tenant else None
     if not name or found is None or not isinstance(found.body, GroupState):
         return None
-    written, _ = ranges.reach(seen, name, entry(message))
+    written = seen.written(name, entry(message), FACT_LIMIT)
     return None if ranges.is_erased(seen, found.body.owner, written[0].ordinal) else (name, written)
 
 
-def purged(seen: StateReader, case: DecisionContext, name: str, written: Sequence[Written]) -> Draft:
-    """Return the draft that erases some messages of a group."""
-    found = seen.stream(name)
-    state = found.body if found and isinstance(found.body, GroupState) else GroupState()
-    live = state.live - len(written)
-    subject = written[0].subject if len(written) == 1 else own_id(name)
-    took = ranges.took(seen, case, written)
-    return Draft(name, subject, MessageErased(took=took, ended=live == 0, next=state.next, live=live))
+def changeable(seen: StateReader, case: DecisionContext, message: str) -> str | None:
+    """Return the stream of a visible message that may get another fact, else None."""
+    found = readable(seen, case, message)
+    return found[0] if found and len(found[1]) < FACT_LIMIT else None
 
 
 def no_conversation() -> Rejected:

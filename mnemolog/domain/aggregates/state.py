@@ -71,12 +71,28 @@ class SessionState(NamedTuple):
 
 
 class MemoryState(NamedTuple):
-    """A memory: the mark of its owner, whether it is hidden, the ordinal of its creation, the mark of its key."""
+    """A memory: the mark of its owner, whether it is hidden, the ordinal of its creation, the mark of its key.
+
+    `retired`: why, if it is; `successor`: the id of what replaced it; `expires`: when (µs), or 0. A learned memory has
+    a `lineage`, and `sources`: the marks of that, its piece and its conversation. Learning does not replace one that a
+    caller has `edited`, or `kept` beside its successor.
+    """
 
     owner: bytes = b""
     deleted: bool = False
     ordinal: int = 0
     key: bytes = b""
+    retired: str = ""
+    successor: str = ""
+    expires: int = 0
+    lineage: str = ""
+    sources: tuple[bytes, ...] = ()
+    edited: bool = False
+    kept: bool = False
+
+    def is_current(self, at: int) -> bool:
+        """Tell whether the memory is neither retired nor expired at a time (µs)."""
+        return not self.retired and not 0 < self.expires <= at
 
 
 class GroupState(NamedTuple):
@@ -223,7 +239,7 @@ class StateReader(Protocol):
         ...
 
     def key(self, mark: bytes) -> str | None:
-        """Return the value for a mark: the id for a deduplication key, the stream for a message group."""
+        """Return the value for a mark: the id for a deduplication key, a group's stream, or a message's status."""
         ...
 
     def group_of(self, message: str) -> str | None:

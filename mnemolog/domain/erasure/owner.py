@@ -13,7 +13,7 @@ from typing import Annotated, Any, ClassVar
 
 from pydantic import Field
 
-from mnemolog.domain.aggregates import memory, message
+from mnemolog.domain.aggregates import memory
 from mnemolog.domain.aggregates.state import (
     Decision,
     DecisionContext,
@@ -26,6 +26,8 @@ from mnemolog.domain.aggregates.state import (
     Written,
 )
 from mnemolog.domain.erasure import ranges
+from mnemolog.domain.erasure.memory import erase_first
+from mnemolog.domain.erasure.message import erase_messages, list_facts
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.schema import Command, Payload
@@ -117,16 +119,17 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
 
 def _range(seen: StateReader, case: DecisionContext, rows: Sequence[Owned], room: int) -> Decision:
     drafts: list[Draft] = []
-    groups: dict[str, list[Written]] = {}
+    groups: dict[str, list[Sequence[Written]]] = {}
     for row in rows:
-        if room == 0:
+        if room <= 0:
             break
         if kind_of(row.stream) == "memory":
-            draft, took = memory.purged(seen, case, row.stream, room)
+            draft, took = erase_first(seen, case, row.stream, room)
             drafts.append(draft)
             room -= took
         else:
             written = seen.written(row.stream, row.subject, room)
-            groups.setdefault(row.stream, []).extend(fact for fact in written if fact.ordinal == row.ordinal)
-            room -= 1
-    return drafts + [message.purged(seen, case, name, written) for name, written in groups.items()]
+            found = [list_facts(seen, row.stream, fact) for fact in written if fact.ordinal == row.ordinal]
+            groups.setdefault(row.stream, []).extend(found)
+            room -= len(found[0]) if found else 1
+    return drafts + [erase_messages(seen, case, name, messages) for name, messages in groups.items()]

@@ -60,10 +60,11 @@ class EraseTarget(Target):
 
 
 class ThingTarget(Target):
-    """A thing of the tenant, by its id alone."""
+    """A thing of the tenant, by its id. `alone`: without the memories that it replaced or that were learned from it."""
 
     kind: Literal["memory", "message", "session", "space"]
     id: Id
+    alone: bool = False
 
 
 class Erase(Command):

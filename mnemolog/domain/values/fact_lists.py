@@ -1,8 +1,8 @@
-"""Lists of offsets that say where the facts of a stream, a slot or a tenant are in their partition.
+"""Lists of offsets that say where the facts of a stream, a slot, a writer or a tenant are in their partition.
 
 1. Projectors keep them beside the views, so that a question about the past need not read a whole partition.
-2. They are named by ids and tenants, never by a caller's text, so erasure need not reach them. Erased facts stay
-   listed: a receipt must be able to look whether the log still has them.
+2. They are named by ids, actors and tenants, never by a caller's text, so erasure need not reach them. Erased facts
+   stay listed: a receipt must be able to look whether the log still has them.
 3. A list may therefore have more offsets than one made from the compacted log, but never fewer.
 """
 
@@ -32,6 +32,11 @@ def of_tenant(tenant: str) -> str:
     return f"tenant/{tenant}"
 
 
+def of_writer(tenant: str, actor: str) -> str:
+    """Return the name of the list of an actor's facts about memories and messages."""
+    return f"writer/{tenant}/{actor}"
+
+
 def of_parents(tenant: str, slot: int) -> str:
     """Return the name of the list of a slot's facts that may hide other streams: erasures of owners and spaces."""
     return f"parents/{tenant}/{slot}"
@@ -57,5 +62,7 @@ def _lists_of(record: FactRecord) -> Iterator[str]:
         return
     slot, kind = int(record.headers["slot"]), kind_of(stream)
     yield of_slot(slot)
+    if kind in {"memory", "group"}:
+        yield of_writer(tenant, record.headers["actor"])
     if kind == "owner" or (kind == "space" and ".erased." in record.headers["ce_type"]):
         yield of_parents(tenant, slot)

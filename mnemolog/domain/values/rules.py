@@ -19,7 +19,7 @@ COMMAND_LIMIT = 4 << 20
 WORK_LIMIT = 1_000
 ERASE_LIMIT = 500
 EVERY_TENANT = "*"
-_CAME_LATER = frozenset({"signers", "authorities", "unique_ids"})
+_CAME_LATER = frozenset({"signers", "authorities", "unique_ids", "learning"})
 
 
 @dataclass(frozen=True)
@@ -29,6 +29,7 @@ class Rules:
     `grace`: how long soft-deleted data is kept before it may be erased. `signers`: the tenants, with their subscribers,
     whose commands must be signed, or `*` for all. `authorities`: the public keys (hex) whose grants are valid.
     `unique_ids`: a command is refused if its new id already exists; older logs contain such facts.
+    `learning`: new messages are marked for the worker that learns from idle conversations.
     """
 
     never_allowed: bool = False
@@ -40,6 +41,7 @@ class Rules:
     signers: tuple[str, ...] = ()
     authorities: tuple[str, ...] = ()
     unique_ids: bool = True
+    learning: bool = False
 
     @cached_property
     def hash(self) -> str:

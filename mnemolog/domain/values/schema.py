@@ -18,6 +18,7 @@ from mnemolog.domain.values.times import from_text
 NAME_LIMIT = 4_096
 ID_LIMIT = 128
 TENANT_LIMIT = 256
+_LAST_EXPIRY = from_text("2200-01-01T00:00:00Z")  # its microseconds are exact as a double
 
 
 def _not_blank(text: str) -> str:
@@ -41,6 +42,16 @@ def _an_instant(text: str) -> str:
 
 Instant = Annotated[str, Field(max_length=40), AfterValidator(_an_instant)]
 """An ISO-8601 time, stored as it was given; without a time zone it is UTC."""
+
+
+def _check_expiry(text: str) -> str:
+    if not 0 < from_text(text) < _LAST_EXPIRY:
+        message = "must be between the years 1970 and 2200"
+        raise ValueError(message)
+    return text
+
+
+Expiry = Annotated[Instant, AfterValidator(_check_expiry)]
 
 Json = dict[str, Any]
 """A caller's JSON object, stored unchanged."""
@@ -79,3 +90,8 @@ def sent(model: BaseModel) -> dict[str, Any]:
     # The same as `model_dump`, but without its many default arguments: it is called several times for each fact.
     fields: dict[str, Any] = model.__pydantic_serializer__.to_python(model, exclude_unset=True)
     return fields
+
+
+def nonempty(**fields: Any) -> dict[str, Any]:
+    """Return the fields that have a true value, so that the others are not written."""
+    return {name: value for name, value in fields.items() if value}

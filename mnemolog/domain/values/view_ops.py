@@ -5,6 +5,7 @@ A view does not know the previous state, because neither updates nor `Erased` co
 1. `Put` merges fields into the row with its key, and creates the row if it is missing.
 2. `Rank` puts the row into one index of a family, and removes it from its former one. `Rescore` moves the row within
    its index, and does nothing if it is in none; updates need this because they name a memory, but not its owner.
+   For the same reason `Move` takes the row to other indexes by the beginning of their names.
 3. `Unrank` removes the row from a family; `Drop` deletes it, and removes it from all families.
 4. There is no increment: a count is the number of rows in an index.
 5. `Append` concerns no row: it extends a list of fact offsets (`fact_lists`).
@@ -40,6 +41,18 @@ class Rescore(NamedTuple):
     score: int
 
 
+class Move(NamedTuple):
+    """Move the row `key`, with its scores, from each index whose name begins with `old` to the one with `new`."""
+
+    key: str
+    old: str
+    new: str
+
+    def rename(self, index: str) -> str:
+        """Return the index that a row of this one is in afterwards."""
+        return self.new + index.removeprefix(self.old) if index.startswith(self.old) else index
+
+
 class Unrank(NamedTuple):
     """Remove the row `key` from its index of `family`, if it is in one."""
 
@@ -60,5 +73,5 @@ class Append(NamedTuple):
     offsets: Sequence[int]
 
 
-RowOp = Put | Rank | Rescore | Unrank | Drop
+RowOp = Put | Rank | Rescore | Move | Unrank | Drop
 Op = RowOp | Append

@@ -19,7 +19,7 @@ from typing import Any
 from starlette.responses import Response
 
 from mnemolog.domain import cloud_event
-from mnemolog.domain.aggregates import memory, message, policy, session_commands, space
+from mnemolog.domain.aggregates import learning, memory, message, policy, retirement, session_commands, space, undo
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.queries import Published
@@ -34,6 +34,8 @@ from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.errors import Failure, ServiceError, invalid
 
+_INTERNAL = (learning.Learn, retirement.RetireExpired, undo.Undo)
+"""Commands that only the server itself makes."""
 _BODY = COMMAND_LIMIT + (64 << 10)
 _WAIT = re.compile(r'(?:^|[,;\s])wait(?:\s*=\s*"?([0-9]{1,6})"?)?\s*(?=$|[,;])', re.IGNORECASE)
 
@@ -117,7 +119,7 @@ async def _checked(call: Call, document: Any) -> Envelope:
 
 async def _authorize(call: Call, command: Command) -> None:
     """Raise Problem if the caller may not give this command, whichever route it uses."""
-    match command.target:
+    match None if isinstance(command, _INTERNAL) else command.target:
         case space.ByUser(user=user) | session_commands.InSpace(user=user):
             call.principal.resolve_user(user)
         case memory.Owner(invoker=user) | message.Conversation(invoker=user):

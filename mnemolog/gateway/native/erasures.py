@@ -13,13 +13,13 @@ from pydantic import BaseModel, ConfigDict
 from starlette.responses import Response
 
 from mnemolog.domain.aggregates import memory
-from mnemolog.domain.aggregates.maintenance import CompleteExtraction
+from mnemolog.domain.aggregates.maintenance import CompleteExtraction, ExtractedTarget
 from mnemolog.domain.erasure.owner import EraseOwner
 from mnemolog.domain.erasure.ranges import Erase, ThingTarget
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.retention import Category
 from mnemolog.domain.ports.usage import UsageWanted, ended_before
-from mnemolog.domain.values.schema import Id, Name
+from mnemolog.domain.values.schema import Id, Name, sent
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.gateway import parsing
@@ -149,7 +149,7 @@ async def extractions(call: Call) -> Response:
 
 async def complete(call: Call) -> Response:
     """Record that the memories of a session have been extracted. By default, this hides the session."""
-    await call.send(CompleteExtraction(target=await session_target(call)), SESSION)
+    await call.send(CompleteExtraction(target=ExtractedTarget(**sent(await session_target(call)))), SESSION)
     return nothing()
 
 

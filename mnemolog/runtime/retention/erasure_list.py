@@ -107,9 +107,9 @@ def _commands(thing: ErasureRecord) -> Iterator[Command]:
             else:
                 yield RevokeToken(target=TokenTarget(token=credential))
         case _, "memory":
-            yield Erase(target=ThingTarget(kind="memory", id=identifier))
+            yield Erase(target=ThingTarget(kind="memory", id=identifier, alone=True))
         case _, "group":
-            yield Erase(target=ThingTarget(kind="message", id=message_of(thing.subject)))
+            yield Erase(target=ThingTarget(kind="message", id=message_of(thing.subject), alone=True))
         case "hidden", ("session" | "space") as kind:
             yield Hide(target=HideTarget(kind=kind, id=identifier, entry=entry))
         case _, "session" if entry is not None:

@@ -22,6 +22,7 @@ from mnemolog.domain.values.outcomes import Accepted, Reason
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import DAY
+from tests import wishes
 from tests.given import NOON, Story, given
 from tests.wishes import (
     add_memory,
@@ -159,7 +160,9 @@ def test_every_command_is_asked_about_keys() -> None:
     """But for what comes without a caller's key: workers' proposals, and what is decided about a person."""
     story = everything()
     proposals = {EraseRange, ExecuteStrategy, ExpireRecord, Hide, ErasePerson, HoldPerson, ClosePerson}
-    assert {type(wish(story)) for wish in WISHES.values()} == set(COMMANDS.values()) - proposals
+    in_test_learning = {wishes.Learn, wishes.Undo, wishes.RetireMemory, wishes.RestoreMemory}
+    proposals.add(wishes.RetireExpired)
+    assert {type(wish(story)) for wish in WISHES.values()} == set(COMMANDS.values()) - proposals - in_test_learning
 
 
 @pytest.mark.parametrize(

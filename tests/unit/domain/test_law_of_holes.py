@@ -70,18 +70,20 @@ OWNED = (
     "delete_message",
     "delete_conversation",
 )
+LEARNING = ("learn", "learn", "learn", "withdraw", "undo", "undo", "retire", "restore")
 FORGETTING = ("erase_owner", "expire", "expire", "gone", "gone")
 SPACED = ("create_space", "create_space", "update_space", "delete_space", "create_session", "create_session")
 INSIDE = ("update_session", "delete_session", "append", "append", "append", "change", "change", "delete_event")
 LIFECYCLE = ("timer", "timer", "extracted")
 ALWAYS = ("erase", "erase", "erase", "eraser", "eraser", "repeat")
-KINDS = (*OWNED, *FORGETTING, *SPACED, *LIFECYCLE, *INSIDE, *ALWAYS, "policy", "client", "client")
+KINDS = (*OWNED, *LEARNING, *FORGETTING, *SPACED, *LIFECYCLE, *INSIDE, *ALWAYS, "policy", "client", "client")
 HIDING = MemoryDeleted | SpaceDeleted | SessionDeleted | EventDeleted | OwnerErased
 FOCI = (
     (*OWNED[:6], *ALWAYS),
     (*OWNED, *FORGETTING, *ALWAYS, "eraser", "eraser"),
     (*SPACED, "gone", *ALWAYS),
     (*SPACED[4:], *LIFECYCLE, *INSIDE, *LIFECYCLE, *INSIDE, *ALWAYS, *ALWAYS),
+    (*OWNED, *LEARNING, *LEARNING, "add_messages", *FORGETTING, "eraser", "repeat"),
     KINDS,
 )
 SMALL_INT = st.sampled_from([0, 0, 0, 1, 1, 2, 3, 4, 5])
@@ -158,9 +160,9 @@ class World:
         """Return a command and whose it is."""
         owner = {"agent": f"bot-{a // 5}", "invoker": "ann"}
         match kind:
-            case "add_memory":
-                return wishes.add_memory(f"text {b % 2}", **owner), tenant
-            case "put_memory" | "add_messages" | "delete_conversation":
+            case _ if kind in LEARNING:
+                return self.learning(kind, a, b, tenant), tenant
+            case "add_memory" | "put_memory" | "add_messages" | "delete_conversation":
                 return self.named(kind, a, b, owner), tenant
             case "update_memory" | "delete_memory":
                 tenant, memory = self.pick("memory", a, tenant)
@@ -204,8 +206,31 @@ class World:
             case _:
                 return self.session_command(kind, a, b, tenant)
 
+    def learning(self, kind: str, a: int, b: int, tenant: str) -> Command:
+        """Return a command that learns, retires or takes back."""
+        _, memory = self.pick("memory", a // 2, tenant)
+        version = sum(own_id(f.stream) == memory for f in self.folded) or 1
+        group = f"chat-{b % 2}"
+        added = [f for f in self.folded if isinstance(f.payload, MessageAdded) and f.payload.group == group]
+        messages = [own_id(f.subject) for f in added[::-1][a // 3 :][: 1 + a % 2]] or [_NOBODY[:-1]]
+        match kind:
+            case "learn":
+                learned = any(f.subject == memory and getattr(f.payload, "learned", None) for f in self.folded)
+                return wishes.learn(
+                    messages, "text", replaces=learned and (memory, version), agent="bot-0", group=group
+                )
+            case "withdraw":
+                return wishes.undo({"message": messages[0], "withdrawn": b < 2}, agent="bot-0")
+            case "undo":
+                standing = ("undone", "current", "kept", "removed")[b % 4]
+                return wishes.undo({"memory": memory, "expected": version, "standing": standing}, agent="bot-0")
+            case _:
+                return (wishes.retire_memory if kind == "retire" else wishes.restore_memory)(memory)
+
     def named(self, kind: str, a: int, b: int, owner: dict[str, str]) -> Command:
         """Return a command about what has a name of the caller's."""
+        if kind == "add_memory":
+            return wishes.add_memory(f"text {b % 2}", **owner)
         if kind == "put_memory":
             return wishes.put_memory(f"key-{a % 2}", f"text {b % 2}", expected=None if b < 3 else b - 3, **owner)
         if kind == "add_messages":
@@ -334,7 +359,9 @@ def logical(world: World, state: State) -> dict[str, Any]:
         state.mark("memory", tenant, agent, "ann", key) for tenant in TENANTS for agent in ("bot-0", "bot-1")
         for key in ("key-0", "key-1")
     }  # fmt: skip
-    marks |= owners
+    owners |= {state.mark(kind, own_id(f.subject)) for f in facts for kind in ("lineage", "piece")}
+    owners |= {state.mark("learned", tenant, "bot-0", "ann", f"chat-{n}") for tenant in TENANTS for n in (0, 1)}
+    marks |= owners | {state.mark("status", f.subject) for f in facts}
     owners |= {ranges.hiding(state, owner) for owner in owners}
     return {
         "owned": {owner: state.owned(owner, 1_000) for owner in owners},
@@ -407,7 +434,15 @@ FIRST: list[Step] = [(kind, 0, 0, 9, 0, 500) for kind in (
 )]  # fmt: skip
 
 
+# A lineage of three whose middle is erased with its conversation, and whose end is undone.
+LINEAGE: list[Step] = [(kind, 0, b, 9, 0, 500) for kind, b in (
+    ("add_message", 0), ("learn", 0), ("add_messages", 1), ("learn", 1), ("add_message", 0), ("learn", 0),
+    ("withdraw", 1), ("delete_conversation", 1), ("undo", 0), ("delete_conversation", 1), ("delete_message", 2),
+)]  # fmt: skip
+
+
 @given(steps=STEPS, rules=RULES, limit=LIMITS, kept=st.lists(st.booleans(), max_size=60))
+@example(steps=LINEAGE, rules=Rules(), limit=2, kept=[False, True, False, True, True])
 @example(steps=FIRST, rules=Rules(), limit=2, kept=[])
 @example(steps=FREED, rules=Rules(), limit=2, kept=[False, False, True])
 @example(steps=SET_BACK, rules=SMALL, limit=2, kept=[])

@@ -1,0 +1,91 @@
+"""Retire a memory, so that readers no longer get it, and restore it. Neither erases anything.
+
+A memory whose expiry has passed counts as retired at once. The retention worker only writes that down, and the grace
+before its erasure begins then.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar
+
+from pydantic import Field
+
+from mnemolog.domain.aggregates import lineage, memory
+from mnemolog.domain.aggregates.memory import MemoryRestored, MemoryRetired, MemoryTarget
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, StateReader
+from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.domain.values.schema import Command, nonempty
+from mnemolog.domain.values.streams import own_id, stream
+from mnemolog.domain.values.times import to_text
+
+
+class RetireMemory(Command):
+    """Take a memory out of lists and searches, without erasing it."""
+
+    TYPE: ClassVar[str] = "memory.retire-memory.v1"
+    target: MemoryTarget
+    parts: Annotated[tuple[()], Field(strict=False)] = ()
+
+
+class RestoreMemory(Command):
+    """Bring a retired memory back."""
+
+    TYPE: ClassVar[str] = "memory.restore-memory.v1"
+    target: MemoryTarget
+    parts: Annotated[tuple[()], Field(strict=False)] = ()
+
+
+class ExpiryTarget(MemoryTarget):
+    """A memory that has expired by `cutoff` (µs)."""
+
+    cutoff: Annotated[int, Field(ge=0)]
+
+
+class RetireExpired(Command):
+    """Retire a memory whose expiry has passed. Proposed by the retention worker."""
+
+    TYPE: ClassVar[str] = "retention.retire-expired.v1"
+    target: ExpiryTarget
+    parts: Annotated[tuple[()], Field(strict=False)] = ()
+
+
+def retire(seen: StateReader, case: DecisionContext, command: RetireMemory) -> Decision:
+    """Retire a current memory. What it had replaced stays replaced."""
+    name = stream(case.tenant, "memory", command.target.memory)
+    if memory.current(seen, name, case.at) is None:
+        return memory.missing()
+    draft = Draft(name, own_id(name), MemoryRetired(why="removed"))
+    return memory.lost_update(seen, name, command.target.expected) or [draft]
+
+
+def retire_expired(seen: StateReader, case: DecisionContext, command: RetireExpired) -> Decision:
+    """Retire a memory that has expired both by the cutoff and by the log's own time."""
+    name = stream(case.tenant, "memory", command.target.memory)
+    state = memory.live(seen, name)
+    if state is None or state.retired:
+        return memory.missing()
+    if state.is_current(min(command.target.cutoff, case.at)):
+        return Rejected(Reason.NOT_DUE, "this memory has not expired by the cutoff")
+    return [Draft(name, own_id(name), MemoryRetired(why="expired"))]
+
+
+def restore(seen: StateReader, case: DecisionContext, command: RestoreMemory) -> Decision:
+    """Restore a memory. An expiry that has passed is dropped; a successor stays current beside it."""
+    name = stream(case.tenant, "memory", command.target.memory)
+    state = memory.live(seen, name)
+    if state is None or state.is_current(case.at):
+        return Rejected(Reason.NOT_FOUND, "there is no retired memory with this id")
+    if refusal := memory.lost_update(seen, name, command.target.expected):
+        return refusal
+    if holder := memory.find_by_key(seen, state.key, case.at):
+        return key_taken(holder)
+    members = lineage.read_members(seen, state.lineage).values()
+    kept = any(other.ordinal > state.ordinal and other.retired != "undone" for other in members)
+    restored = MemoryRestored(**nonempty(kept=kept, expires=state.expires > case.at and to_text(state.expires)))
+    settled = lineage.settle_lineages(seen, {name: memory.apply_change(state, restored)})
+    return [Draft(name, own_id(name), restored), *settled]
+
+
+def key_taken(holder: str) -> Rejected:
+    """Return the rejection for restoring a memory whose key the memory in the stream `holder` has now."""
+    return Rejected(Reason.KEY_TAKEN, "another memory has its key now; retire or delete that one first", own_id(holder))

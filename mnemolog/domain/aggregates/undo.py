@@ -1,0 +1,138 @@
+"""Take back changes to an owner's memories and messages, with new facts that carry the undo's id.
+
+The state has no texts, so the caller makes the steps from history. Each names the version that it was made for. A
+memory may have two steps, its text first; a step that frees a key comes before the one that needs it.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar, Literal
+
+from pydantic import Discriminator, Field, Tag
+
+from mnemolog.domain.aggregates import lineage, memory, message
+from mnemolog.domain.aggregates.memory import MemoryRestored, MemoryRetired, MemoryUpdated, SeenVersion
+from mnemolog.domain.aggregates.retirement import key_taken
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, GroupState, MemoryState, StateReader
+from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.domain.values.rules import BATCH_LIMIT
+from mnemolog.domain.values.schema import Command, Expiry, Id, Json, Part, Payload, nonempty
+from mnemolog.domain.values.streams import stream
+from mnemolog.domain.values.times import to_text
+
+Standing = Literal["current", "kept", "removed", "undone"]
+"""What a memory is apart from its lineage and its expiry. `kept`: current although it has a successor."""
+
+
+class UndoTarget(memory.Owner):
+    """Whose data is changed, and the id of the undo."""
+
+    undo: Id
+
+
+class SetWithdrawn(Part):
+    """Withdraw a message, or reinstate it."""
+
+    message: Id
+    withdrawn: bool
+
+
+class SetText(Part):
+    """Give a memory an earlier text, metadata and expiry. `original`: it is as it was learned again."""
+
+    memory: Id
+    expected: SeenVersion
+    content: Annotated[str, Field(min_length=1)]
+    metadata: Json | None = None
+    expires: Expiry | None = None
+    original: bool = False
+
+
+class SetStanding(Part):
+    """Retire or restore a memory."""
+
+    memory: Id
+    expected: SeenVersion
+    standing: Standing
+
+
+def _classify_step(step: object) -> str | None:
+    fields = step if isinstance(step, dict) else getattr(step, "model_fields_set", ())
+    return next((name for name in ("withdrawn", "content", "standing") if name in fields), None)
+
+
+Step = Annotated[
+    Annotated[SetWithdrawn, Tag("withdrawn")]
+    | Annotated[SetText, Tag("content")]
+    | Annotated[SetStanding, Tag("standing")],
+    Discriminator(_classify_step),
+]
+
+
+class Undo(Command):
+    """Take back changes of one owner: all of them or none."""
+
+    TYPE: ClassVar[str] = "owner.undo.v1"
+    target: UndoTarget
+    parts: Annotated[tuple[Step, ...], Field(strict=False, min_length=1, max_length=BATCH_LIMIT)]
+
+
+def undo(seen: StateReader, case: DecisionContext, command: Undo) -> Decision:
+    """Write one fact for each step, then those that bring lineages in order."""
+    owner = memory.owner_mark(seen, case.tenant, command.target.agent, command.target.invoker)
+    changed: dict[str, MemoryState] = {}
+    drafts: list[Draft] = []
+    for nth, step in enumerate(command.parts):
+        if isinstance(step, SetWithdrawn):
+            subject, group = message.entry(step.message), _find_group(seen, case, owner, step)
+            if group is None or any(draft.subject == subject for draft in drafts):
+                return Rejected(Reason.VERSION_MISMATCH, "this message is gone, or cannot be changed so", step.message)
+            kind = message.MessageWithdrawn if step.withdrawn else message.MessageReinstated
+            drafts.append(Draft(group, subject, kind(undo=command.target.undo), part=nth))
+            continue
+        name = stream(case.tenant, "memory", step.memory)
+        state = changed.get(name) or memory.live(seen, name)
+        if state is None or state.owner != owner:
+            return memory.missing()
+        if refusal := memory.lost_update(seen, name, step.expected):
+            return refusal
+        payload = make_payload(step, state, command.target.undo)
+        changed[name] = memory.apply_change(state, payload)
+        if holder := _find_rival(seen, case, changed, name):
+            return key_taken(holder)
+        drafts.append(Draft(name, step.memory, payload, part=nth))
+    return [*drafts, *lineage.settle_lineages(seen, changed)]
+
+
+def make_payload(step: SetText | SetStanding, state: MemoryState, undo_id: str) -> Payload:
+    """Return the fact for a step."""
+    if isinstance(step, SetText):
+        rare = nonempty(original=step.original) | memory.expiry_change(state, step.expires)
+        return MemoryUpdated(content=step.content, metadata=step.metadata, undo=undo_id, **rare)
+    match step.standing:
+        case "removed" | "undone" as why:
+            return MemoryRetired(why=why, undo=undo_id)
+        case standing:
+            rare = nonempty(kept=standing == "kept", expires=state.expires and to_text(state.expires))
+            return MemoryRestored(undo=undo_id, **rare)
+
+
+def _find_group(seen: StateReader, case: DecisionContext, owner: bytes, step: SetWithdrawn) -> str | None:
+    """Return the stream of the step's message, if it is the owner's and the step changes it."""
+    name = message.changeable(seen, case, step.message)
+    found = seen.stream(name) if name else None
+    status = message.read_status(seen, message.entry(step.message)) or message.Status()
+    owned = found and isinstance(found.body, GroupState) and found.body.owner == owner
+    return name if owned and status.withdrawn != step.withdrawn else None
+
+
+def _find_rival(seen: StateReader, case: DecisionContext, changed: dict[str, MemoryState], name: str) -> str | None:
+    """Return another memory that would be current under the same key."""
+    key = changed[name].key
+    if not key or not changed[name].is_current(case.at):
+        return None
+    holder = memory.find_by_key(seen, key, case.at)
+    if holder is not None and holder not in changed:
+        return holder
+    rivals = (other for other, state in changed.items() if state.key == key and state.is_current(case.at))
+    return next((other for other in rivals if other != name), None)

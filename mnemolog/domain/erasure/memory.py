@@ -1,0 +1,71 @@
+"""Erase memories.
+
+A memory takes along those that it has replaced, unless it is erased because of its source: then they come back. If
+there are more facts than one command may erase, `MemoryDeleted` hides the memory, and the eraser takes it in ranges.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.domain.aggregates import lineage, memory
+from mnemolog.domain.aggregates.memory import DeleteMemory, MemoryDeleted, MemoryErased
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, MemoryState, StateReader
+from mnemolog.domain.erasure import ranges
+from mnemolog.domain.values.schema import nonempty
+from mnemolog.domain.values.streams import own_id, stream
+
+
+def delete(seen: StateReader, case: DecisionContext, command: DeleteMemory) -> Decision:
+    """Erase a memory, current or retired."""
+    name = stream(case.tenant, "memory", command.target.memory)
+    if memory.live(seen, name) is None:
+        return memory.missing()
+    return memory.lost_update(seen, name, command.target.expected) or purge(seen, case, name)
+
+
+def purge(seen: StateReader, case: DecisionContext, name: str, *, alone: bool = False) -> Decision:
+    """Erase a memory, and unless `alone` its predecessors."""
+    state = memory.live(seen, name)
+    if state is None:
+        return memory.missing()
+    earlier = [] if alone else lineage.find_predecessors(lineage.read_members(seen, state.lineage), name)
+    return purge_many(seen, case, [name, *earlier], ranges.ERASE_LIMIT)
+
+
+def purge_many(
+    seen: StateReader, case: DecisionContext, names: Sequence[str], room: int, *, with_source: bool = False
+) -> list[Draft]:
+    """Erase live memories as long as their facts fit into `room`, and hide the others."""
+    drafts, cause = [], nonempty(with_source=with_source)
+    for name in names:
+        written = seen.written(name, None, room + 1)
+        if len(written) > room:
+            drafts.append(Draft(name, own_id(name), MemoryDeleted(**cause)))
+        else:
+            took = ranges.took(seen, case, written)
+            drafts.append(Draft(name, own_id(name), MemoryErased(took=took, ended=True, **cause)))
+            room -= len(written)
+    return [*drafts, *lineage.settle_lineages(seen, dict.fromkeys(names))]
+
+
+def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:
+    """Erase the next range of a hidden memory, or a retired one whose grace has passed."""
+    target = command.target
+    name = stream(case.tenant, "memory", target.id)
+    found = seen.stream(name)
+    if found is None or not isinstance(found.body, MemoryState):
+        return memory.missing()
+    if memory.live(seen, name) is None:
+        return [erase_first(seen, case, name, ranges.room(target))[0]]
+    if target.cutoff is None or found.body.retired in {"", "replaced"}:
+        return ranges.not_hidden()
+    return ranges.too_early(case, target, found.head.last) or purge(seen, case, name)
+
+
+def erase_first(seen: StateReader, case: DecisionContext, name: str, room: int) -> tuple[Draft, int]:
+    """Return the draft that erases a memory's first facts, at most `room`, and their number."""
+    written, all_of_it = ranges.reach(seen, name, None)
+    some = written[:room]
+    ended = all_of_it and len(some) == len(written)
+    return Draft(name, own_id(name), MemoryErased(took=ranges.took(seen, case, some), ended=ended)), len(some)

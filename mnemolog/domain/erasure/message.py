@@ -1,0 +1,88 @@
+"""Erase messages, and in the same decision the memories that were learned from them.
+
+A model may have put anything that it saw into any sentence. So a message takes along all memories of its piece, not
+only those that cite it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.domain.aggregates import memory, message
+from mnemolog.domain.aggregates.message import DeleteConversation, DeleteMessage, MessageErased
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, GroupState, StateReader, Written
+from mnemolog.domain.erasure import ranges
+from mnemolog.domain.erasure.memory import purge_many
+from mnemolog.domain.values.streams import own_id
+
+_MEMORIES, _MEMORY_FACTS = 100, 200
+"""What one command erases beside messages, so that it stays within `WORK_LIMIT`."""
+
+
+def delete(seen: StateReader, case: DecisionContext, command: DeleteMessage) -> Decision:
+    """Erase one message."""
+    return purge(seen, case, command.target.message)
+
+
+def purge(seen: StateReader, case: DecisionContext, identifier: str, *, alone: bool = False) -> Decision:
+    """Erase a message, and unless `alone` the memories of its piece."""
+    found = message.readable(seen, case, identifier)
+    if found is None:
+        return message.missing()
+    name, written = found
+    status = message.read_status(seen, message.entry(identifier))
+    erased = erase_messages(seen, case, name, [written] if status else [[fact] for fact in written])
+    if alone or status is None:
+        return [erased]
+    learned = _find_learned(seen, memory.piece_mark(seen, status.piece))
+    return [erased, *purge_many(seen, case, learned, _MEMORY_FACTS, with_source=True)]
+
+
+def delete_conversation(seen: StateReader, case: DecisionContext, command: DeleteConversation) -> Decision:
+    """Erase as much of a conversation as one command may. No message goes before the last learned memory."""
+    talk = command.target
+    learned = _find_learned(seen, memory.conversation_mark(seen, case.tenant, talk.agent, talk.invoker, talk.group))
+    drafts = purge_many(seen, case, learned[:_MEMORIES], _MEMORY_FACTS, with_source=True)
+    name = message.group_of(seen, case, talk)
+    if name is not None and len(learned) <= _MEMORIES and (messages := _first_messages(seen, name)):
+        drafts.insert(0, erase_messages(seen, case, name, messages))
+    return drafts or message.no_conversation()
+
+
+def erase_messages(seen: StateReader, case: DecisionContext, name: str, messages: Sequence[Sequence[Written]]) -> Draft:
+    """Return the draft that erases some messages of a group, each with all its facts."""
+    found = seen.stream(name)
+    state = found.body if found and isinstance(found.body, GroupState) else GroupState()
+    live = state.live - len(messages)
+    subject = messages[0][0].subject if len(messages) == 1 else own_id(name)
+    took = ranges.took(seen, case, sorted(fact for facts in messages for fact in facts))
+    return Draft(name, subject, MessageErased(took=took, ended=live == 0, next=state.next, live=live))
+
+
+def list_facts(seen: StateReader, name: str, added: Written) -> Sequence[Written]:
+    """Return all facts of the message that a fact has added."""
+    if message.read_status(seen, added.subject) is None:
+        return [added]
+    return seen.written(name, added.subject, message.FACT_LIMIT)
+
+
+def _first_messages(seen: StateReader, name: str) -> list[Sequence[Written]]:
+    """Return the facts of a group's first messages; none if its owner's erasure hides them."""
+    found = seen.stream(name)
+    written, _ = ranges.reach(seen, name, None)
+    if not written or found is None or not isinstance(found.body, GroupState):
+        return []
+    if ranges.is_erased(seen, found.body.owner, written[-1].ordinal):
+        return []
+    messages: list[Sequence[Written]] = []
+    taken: set[Written] = set()
+    for fact in written:
+        if fact not in taken and len(taken) < ranges.ERASE_LIMIT:
+            messages.append(list_facts(seen, name, fact))
+            taken.update(messages[-1])
+    return messages
+
+
+def _find_learned(seen: StateReader, mark: bytes) -> list[str]:
+    """Return the streams of the first memories with a mark: one more than a command erases, if there are so many."""
+    return [row.stream for row in seen.owned(mark, _MEMORIES + 1)]
