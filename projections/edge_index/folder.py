@@ -5,10 +5,9 @@
 3. Each checkpoint records the number of points. If the folder has another number, it is damaged.
 4. A damaged index is never repaired: it starts empty and is filled again from the log.
 
-`push_out` removes erased vectors from the engine's write-ahead log. The engine writes each vector to a log of 32 MiB
-files, always keeps the newest full one, and cannot truncate it. So the log is filled twice with a meaningless point:
-then the file with the erased vectors is the oldest, and a flush deletes it. This takes about 0.4 s and writes 64 MiB
-(measured), so callers do it once for many erasures.
+`push_out` removes erased vectors from the engine's write-ahead log. The engine always keeps the newest full file of
+that log, and cannot truncate it. So the log is filled twice with a meaningless point: then the file with the erased
+vectors is the oldest, and a flush deletes it. The files are made small, so that this writes little.
 
 1. The point is a reserved one that is not counted, so a crash in the middle leaves a valid index.
 2. The file `soiled` beside the shard marks that there is something to remove. It survives the process.
@@ -46,6 +45,8 @@ _ROOM = 192 << 20
 """Free bytes that the engine needs: for its initial files, and for writing to remove erased vectors."""
 _IDENTITY = "index.json"
 _LOCK = "lock"
+_WAL_FILE = 512 << 10
+"""Bytes in a file of the engine's log, instead of its 32 MiB."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -116,7 +117,7 @@ def load(folder: Path, *, trusted: bool) -> tuple[engine.EdgeShard, Inventory] |
     if all(path.name == _LOCK for path in folder.iterdir()):
         return None
     try:
-        shard = engine.EdgeShard.load(str(folder / SHARD))
+        shard = _load_shard(folder / SHARD)
         holds = _inventory(shard)
     except BaseException as error:
         if "WouldBlock" in str(error):  # an older version, which does not use our lock, has it open
@@ -132,6 +133,25 @@ def load(folder: Path, *, trusted: bool) -> tuple[engine.EdgeShard, Inventory] |
     shard.close()
     _log.warning("the vector index in %s is incomplete (no %s) and starts empty", folder, _IDENTITY)
     return None
+
+
+def _load_shard(path: Path) -> engine.EdgeShard:
+    """Open a shard with small log files. The engine's Python API lacks that option, but its own file has it."""
+    file = path / "edge_config.json"
+    config = json.loads(file.read_bytes())
+    options = {"segment_capacity": _WAL_FILE, "segment_queue_len": 0, "retain_closed": 1}
+    if config.get("wal_options") != options:
+        _write_json(file, config | {"wal_options": options})
+    return engine.EdgeShard.load(str(path))
+
+
+def _write_json(path: Path, value: object) -> None:
+    draft = path.with_name(f"{path.name}.new")
+    with draft.open("w", encoding="utf-8") as file:
+        json.dump(value, file)
+        file.flush()
+        os.fsync(file.fileno())
+    draft.replace(path)
 
 
 def _inventory(shard: engine.EdgeShard) -> Inventory:
@@ -170,7 +190,9 @@ def create(folder: Path, identity: Identity) -> engine.EdgeShard:
     shutil.rmtree(folder / SHARD, ignore_errors=True)
     (folder / SHARD).mkdir()
     vectors = engine.EdgeVectorParams(size=identity.dimension, distance=engine.Distance.Cosine)
-    shard = engine.EdgeShard.create(str(folder / SHARD), engine.EdgeConfig(vectors=vectors))
+    engine.EdgeShard.create(str(folder / SHARD), engine.EdgeConfig(vectors=vectors)).close()
+    shutil.rmtree(folder / SHARD / "wal")  # its files are large, and still empty
+    shard = _load_shard(folder / SHARD)
     for field, schema in (
         (TENANT, engine.KeywordIndexParams(is_tenant=True)),
         (OWNER, engine.KeywordIndexParams()),
@@ -178,19 +200,14 @@ def create(folder: Path, identity: Identity) -> engine.EdgeShard:
     ):
         shard.update(engine.UpdateOperation.create_field_index(field, schema))
     shard.flush()
-    draft = folder / f"{_IDENTITY}.new"
-    with draft.open("w", encoding="utf-8") as file:
-        json.dump(asdict(identity), file)
-        file.flush()
-        os.fsync(file.fileno())
-    draft.replace(folder / _IDENTITY)
+    _write_json(folder / _IDENTITY, asdict(identity))
     return shard
 
 
-_PAD = "x" * (4 << 20)
+_PAD = "x" * (_WAL_FILE // 2)
 _ROUNDS = 2
-_ENOUGH = 64
-"""Writes after which the log must have started another file; if not, the engine has changed."""
+_ENOUGH = 1_024
+"""Writes after which the log must have started another file, even if an earlier release made large ones."""
 
 
 class Soil:

@@ -242,7 +242,7 @@ class EdgeVectors:
     async def scrub(self) -> bool:
         """Remove erased vectors from the engine's own log; return whether that was done.
 
-        At most once in ten seconds, as it writes 64 MiB.
+        At most once in ten seconds, as it flushes the index twice.
         """
         soil, folder = self._soil, self._folder
         if soil is None or folder is None or not soil.there or self._clock() - self._scrubbed < _SCRUB_SECONDS:

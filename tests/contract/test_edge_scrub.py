@@ -52,6 +52,15 @@ def test_guarantee_7_an_erased_vector_is_in_no_file(tmp_path: Path) -> None:
     asyncio.run(again.close())
 
 
+def test_a_scrub_fills_only_small_files(tmp_path):
+    made = reopened(tmp_path)
+    apply(made, [point(1), point(2)])
+    apply(made, gone=[identifier(1)], checkpoint=2)
+    assert scrubbed(made)
+    asyncio.run(made.close())
+    assert 0 < sum(path.stat().st_size for path in tmp_path.rglob("wal/*")) < 2 << 20
+
+
 def test_nothing_is_written_where_nothing_was_erased(tmp_path: Path) -> None:
     """And not more often than every ten seconds."""
     made = reopened(tmp_path)
