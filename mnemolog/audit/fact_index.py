@@ -119,6 +119,8 @@ async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequenc
         start = max(start, first)
         while start <= last and size < READ_BYTES:
             page = await log.facts(partition, start, last - start + 1)
+            if not page and start < await log.end(partition):  # only a read after `end` is sure to reach it
+                page = await log.facts(partition, start, last - start + 1)
             if not page:
                 return found
             kept = [record for record in page if record.offset in wanted]

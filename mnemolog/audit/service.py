@@ -4,7 +4,7 @@
 2. A search embeds the memories of the scope as they were: there is no second index. Vectors are cached under the
    commitment of the fact that set the text, at most `_KEPT` of them and for `_FOR` seconds, so that erased data soon
    leaves the cache, too. Equal texts are embedded once. Scopes of more than `_MOST` memories are refused.
-3. A question about one person or thing reads only the facts of its slot (`slot_places`).
+3. A question reads only the facts of its stream, its owner's slot or its tenant (`fact_index`).
 4. Questions run on two threads of their own, one at a time for each tenant. If a client disconnects, its question still
    runs to its end, and the tenant's next one waits for it.
 """
@@ -17,15 +17,16 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from typing import TypeVar, cast
 from weakref import WeakValueDictionary
 
+from mnemolog.audit.fact_index import FactIndex, Selection
 from mnemolog.audit.log_reader import About, Facts, collected
 from mnemolog.audit.past.being_erased import Hiding
 from mnemolog.audit.past.earlier import earlier
 from mnemolog.audit.past.history import history, owned
 from mnemolog.audit.past.state_at import Moment, PastRow, Then, replayed
-from mnemolog.audit.slot_places import OfSlot, SlotPlaces
 from mnemolog.audit.verification.stores import Project
 from mnemolog.domain.ports.audit import AuditQuestion, Earlier, NotAsked, OnProgress, silent
 from mnemolog.domain.ports.queries import MemoryRow
@@ -49,14 +50,14 @@ OpenFacts = Callable[[], AbstractAsyncContextManager[Facts]]
 class LogAudits:
     """Answers audit questions from a log."""
 
-    def __init__(self, opened: OpenFacts, partitions: int, project: Project, embedder: Embedder) -> None:
+    def __init__(self, opened: OpenFacts, index: FactIndex, project: Project, embedder: Embedder) -> None:
         """`opened` opens the log, `project` makes the rows of the views, `embedder` makes the vectors for searches."""
         self._opened = opened
-        self._partitions = partitions
+        self._index = index
+        self._partitions = index.partitions
         self._project = project
         self._embedder = embedder
         self._vectors: dict[bytes, tuple[float, Sequence[float]]] = {}
-        self._places = SlotPlaces()
         self._threads = ThreadPoolExecutor(_AT_ONCE, "mnemolog-audit")
         self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
@@ -65,12 +66,16 @@ class LogAudits:
         if question.stream is None and question.agent is None and question.command is None:
             message = "name a stream, an id, a command, or an agent with an invoker"
             raise NotAsked(message)
-        return await self._ask(question.tenant, lambda log: self._history(log, question, told))
+        selection = await self._select(question)
+        return await self._ask(question.tenant, selection, lambda log: self._history(log, question, told))
 
     async def state(self, question: AuditQuestion, as_of: str, told: OnProgress = silent) -> Json:
         """Return the rows at a moment, and what has been erased since. Raises NotAsked."""
-        moment = _moment(as_of)
-        then = await self._ask(question.tenant, lambda log: self._replayed(log, question, moment, told))
+        replay = partial(self._replayed, question=question, moment=_moment(as_of), told=told)
+        then, slot = await self._ask(question.tenant, await self._select(question), replay), self._about(question).slot
+        if question.stream is not None and slot is not None and not all(lost.sure for lost in then.lost):
+            # The other facts of the slot may tell whether erased ones came before the moment.
+            then = await self._ask(question.tenant, await self._index.slots([slot]), replay)
         return {"rows": [row.plain() for row in then.rows], "erased": _erased(then)}
 
     async def search(
@@ -91,7 +96,8 @@ class LogAudits:
 
     async def earlier(self, tenant: str, ids: Collection[str]) -> Earlier:
         """Return what memories, spaces, sessions and their events said before they were changed."""
-        return await self._ask(tenant, lambda log: earlier(log, self._places, self._partitions, tenant, ids))
+        selection = await self._index.streams(tenant, ids)
+        return await self._ask(tenant, selection, lambda log: earlier(log, list(selection.partitions), tenant, ids))
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
@@ -111,14 +117,14 @@ class LogAudits:
                 raise NotAsked(message)
             return then, self._ranked(query, memories, then.texts, told)
 
-        then, hits = await self._ask(scope.tenant, ranked)
+        then, hits = await self._ask(scope.tenant, await self._select(question), ranked)
         asyncio.get_running_loop().call_later(_FOR, self._let_go)
         return then, [hit for hit in hits if reaches(hit[0], threshold)]
 
-    async def _ask(self, tenant: str, work: Callable[[Facts], Awaitable[_T]]) -> _T:
+    async def _ask(self, tenant: str, selection: Selection, work: Callable[[Facts], Awaitable[_T]]) -> _T:
         async def asked() -> _T:
             async with self._opened() as log:
-                return await work(log)
+                return await work(selection.reader(log))
 
         turn = self._turns.get(tenant) or self._turns.setdefault(tenant, asyncio.Semaphore(1))
         await turn.acquire()
@@ -143,9 +149,11 @@ class LogAudits:
             return About(owner=(question.tenant, question.agent, question.invoker))
         return About(stream=question.stream) if question.stream is not None else About(tenant=question.tenant)
 
-    def _only(self, log: Facts, about: About, told: OnProgress) -> Facts:
-        """Return a reader of what a question concerns: one slot if it is known."""
-        return log if about.slot is None else OfSlot(log, self._places, about.slot, told)
+    async def _select(self, question: AuditQuestion) -> Selection:
+        about = self._about(question)
+        if about.stream is not None:
+            return await self._index.streams(question.tenant, [about.stream])
+        return await (self._index.tenant(question.tenant) if about.slot is None else self._index.slots([about.slot]))
 
     async def _history(self, log: Facts, question: AuditQuestion, told: OnProgress) -> Json:
         about = self._about(question)
@@ -153,7 +161,7 @@ class LogAudits:
         def wanted(record: FactRecord) -> bool:
             return about.wants(record) and record.headers["tenant"] == question.tenant
 
-        hiding, where = Hiding(self._only(log, about, told)), about.partitions(self._partitions)
+        hiding, where = Hiding(log), about.partitions(self._partitions)
         records = await collected(hiding, where, wanted, told)
         await hiding.caught_up(where)
         unknown = 0
@@ -171,7 +179,7 @@ class LogAudits:
             message = "a past state can be asked for a stream, an owner or the tenant, not for a command"
             raise NotAsked(message)
         about = self._about(question)
-        only = _OfTenant(self._only(log, about, told), question.tenant)
+        only = _OfTenant(log, question.tenant)
         return await replayed(only, self._partitions, about, moment, self._project, told)
 
     def _ranked(

@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from mnemolog.audit.fact_index import FactIndex
 from mnemolog.audit.past.earlier import earlier
-from mnemolog.audit.slot_places import SlotPlaces
 from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
 from mnemolog.cli.terminal.tables import escaped
 from mnemolog.domain.person_copy import changeable, completed, page
@@ -65,7 +65,10 @@ async def _one(settings: Settings, options: argparse.Namespace) -> int:
                 copy = await found.copy(options.tenant, options.user)
                 async with audited(settings) as here:
                     ids = changeable(copy)
-                    copy = completed(copy, await earlier(here.log, SlotPlaces(), here.partitions, options.tenant, ids))
+                    selection = await FactIndex(operator.store, here.partitions).streams(options.tenant, ids)
+                    copy = completed(
+                        copy, await earlier(selection.reader(here.log), list(selection.partitions), options.tenant, ids)
+                    )
                 text = page(copy) if options.text else json.dumps(copy, ensure_ascii=False, indent=2) + "\n"
                 _put(options.out, text)
             case "hold":

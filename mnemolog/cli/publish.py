@@ -41,10 +41,10 @@ from mnemolog.producers.over_kafka import Signs
 from mnemolog.producers.receipt import Expected, Placed
 from mnemolog.producers.signing import KeyFile, Signer, spoken_as
 from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, parsed, slot_for
-from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder, SequencingLock
 from mnemolog.runtime.embedded.operator import decide_all
+from mnemolog.runtime.embedded.views import open_views
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.settings.loading import at_home
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
@@ -85,10 +85,10 @@ class LocalTransport:
         signatory = Signatory(settings)
         self._encode, self._signs = signatory.encode, signs or signatory.headers
         self._tenant, self._actor = tenant, actor
-        self._log = self._folder.log()
-        self._store = SqliteStore(self._folder.connection)
-        self._lock = SequencingLock(self._folder)
         self._loop = asyncio.Runner()
+        self._store = self._loop.run(open_views(self._folder))
+        self._log = self._folder.log()
+        self._lock = SequencingLock(self._folder)
         self._entropy = Entropy()
         self._gathered: list[_Appended] = []
         self._expected = Expected()

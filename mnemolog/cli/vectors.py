@@ -17,9 +17,9 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.edge_index.folder import Identity, identity_in
 from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.edge_index.migration import beside, drop, hand_over, is_ready, left_beside, mark_ready
-from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors.reindexing import Compared, Index, Reindexing
 from mnemolog.runtime.data_folder import Folder, existing
+from mnemolog.runtime.embedded.views import open_views
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.search.model import load_embedder, load_indexed
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
@@ -38,7 +38,7 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
     async with AsyncExitStack() as stack:
         vectors = EdgeVectors.open(beside(folder.vectors, wanted), model=wanted.model, dimension=wanted.dimension)
         stack.push_async_callback(vectors.close)
-        log, store = folder.log(), SqliteStore(folder.connection)
+        store, log = await open_views(folder), folder.log()
         stack.push_async_callback(log.close)
         stack.push_async_callback(store.close)
         old = await _old(settings, folder, stack)

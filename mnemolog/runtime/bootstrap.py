@@ -10,6 +10,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from typing import Any, NoReturn, cast
 
+from mnemolog.audit.fact_index import FactIndex
+from mnemolog.audit.service import LogAudits
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.search import Search
 from mnemolog.domain.ports.storage import Embedder, Store
@@ -17,9 +19,10 @@ from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.projections.people import StorePeople
+from mnemolog.projections.projector import project
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
-from mnemolog.runtime.ports import Deployment, answers
+from mnemolog.runtime.ports import Deployment
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.people import ErasablePeople
 from mnemolog.runtime.retention.tenant_erasure import TenantErasure
@@ -57,7 +60,7 @@ def build_services(backend: Backend) -> Services:
         bus=CommandBus(backend.propose, secrets.token_bytes),
         queries=queries,
         search=backend.search,
-        audits=answers(deployment, backend.embedder),
+        audits=LogAudits(deployment.log, FactIndex(store, partitions), project, backend.embedder),
         ready=backend.ready,
         clock=now,
         entropy=secrets.token_bytes,

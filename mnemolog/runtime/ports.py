@@ -9,12 +9,10 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol, TypedDict
 
-from mnemolog.audit.service import LogAudits
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
-from mnemolog.domain.ports.storage import Embedder, Log, Store
+from mnemolog.domain.ports.storage import Log, Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.outcomes import Outcome
-from mnemolog.projections.projector import project
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention.remains import NotPurged
@@ -108,8 +106,3 @@ async def progress(log: Log, views: Store, partitions: int) -> Sequence[Partitio
         at = stored.offset if stored else None
         found.append(PartitionProgress(partition=partition, end=end, checkpoint=at, behind=max(end - (at or 0), 0)))
     return found
-
-
-def answers(where: Deployment, embedder: Embedder) -> LogAudits:
-    """Return the service behind `/audit`. It opens the log for each question."""
-    return LogAudits(where.log, where.partitions, project, embedder)

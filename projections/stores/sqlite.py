@@ -290,6 +290,12 @@ class SqliteStore:
         self._db.execute("INSERT OR REPLACE INTO view_meta VALUES (?, ?)", (name, value))
 
 
+def has_other_version(database: sqlite3.Connection) -> bool:
+    """Return whether a file has the views of another release, which opening a store would delete."""
+    exists = database.execute("SELECT 1 FROM sqlite_master WHERE name = 'view_meta'").fetchone()
+    return bool(exists) and _meta_in(database, "version") not in {None, str(VERSION)}
+
+
 def distrust(database: sqlite3.Connection) -> None:
     """Note in the file that the views differ from the log, for `renew`."""
     database.execute("INSERT OR REPLACE INTO view_meta VALUES (?, '')", (_DISTRUSTED,))

@@ -14,17 +14,17 @@ from __future__ import annotations
 import math
 import sqlite3
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.errors import Corrupt, Fenced, Unavailable
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord, OutcomeRecord, Transaction, page_of
 from mnemolog.domain.values.times import DAY
-from mnemolog.workers.log import sqlite_scrub, sqlite_slots
+from mnemolog.workers.log import sqlite_scrub
 from mnemolog.workers.log.sqlite_checkpoint import cut_off, fold, safe_beside
 from mnemolog.workers.log.sqlite_expiry import OLDEST_COMMAND, OLDEST_OUTCOME, shorten
+from mnemolog.workers.log.sqlite_packing import pack_headers, pack_outcome, unpack_headers, unpack_outcome
 
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS commands ("offset" INTEGER PRIMARY KEY AUTOINCREMENT, id TEXT, key TEXT, headers TEXT,
@@ -41,7 +41,8 @@ CREATE TABLE IF NOT EXISTS dead_letters (key TEXT PRIMARY KEY, reason TEXT, time
 CREATE TABLE IF NOT EXISTS sequencing (one INTEGER PRIMARY KEY CHECK (one = 1), generation INTEGER);
 INSERT OR IGNORE INTO sequencing VALUES (1, 0);
 """
-FORMAT = 1
+FORMAT = 2
+"""1 had no packed rows. A file is marked at the first write, so that only reading it locks no earlier release out."""
 _FOLD_AT = 16_000
 """Pages in the write-ahead log at which a commit checkpoints it: 64 MiB. A server's checkpoint thread is earlier."""
 _PAGE = 4_096
@@ -77,9 +78,9 @@ def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connec
     except sqlite3.DatabaseError as error:
         database.close()
         raise damaged(path, error) from error
-    if version not in {0, FORMAT}:
+    if not 0 <= version <= FORMAT:
         database.close()
-        message = f"{path} has format {version}; this version of mnemolog reads format {FORMAT}"
+        message = f"{path} has format {version}; this version of mnemolog reads up to format {FORMAT}"
         raise Corrupt(message)
     return database
 
@@ -108,7 +109,8 @@ class SqliteLog:
         self._clock = clock
         self._durable = connect(path, durable=True)
         self._quick = connect(path, durable=False)
-        self._quick.executescript(_SCHEMA + sqlite_scrub.SCHEMA + f"PRAGMA user_version={FORMAT};")
+        self._quick.executescript(_SCHEMA + sqlite_scrub.SCHEMA)
+        self._marked = self._quick.execute("PRAGMA user_version").fetchone() == (FORMAT,)
         self._rows = 0
         self._generation = -1
         self._head: Sequence[CommandRecord] = ()
@@ -117,6 +119,7 @@ class SqliteLog:
     async def append(self, partition: int, commands: Sequence[CommandRecord]) -> Sequence[int]:
         """Append commands and return their offsets, in order."""
         del partition
+        self._mark_format()
         times = []
         with all_or_nothing(self._quick) as database:
             (last,) = database.execute('SELECT time FROM commands ORDER BY "offset" DESC LIMIT 1').fetchone() or (0,)
@@ -127,7 +130,7 @@ class SqliteLog:
             database.executemany(
                 "INSERT INTO commands (id, key, headers, value, time) VALUES (?, ?, ?, ?, ?)",
                 [
-                    (c.headers.get("ce_id", ""), c.key, _text(c.headers), c.value, time)
+                    (name := c.headers.get("ce_id", ""), c.key, pack_headers(c.headers, name), c.value, time)
                     for c, time in zip(commands, times, strict=True)
                 ],
             )
@@ -146,7 +149,7 @@ class SqliteLog:
         head, self._head = self._head, ()
         if head and head[0].offset == start:
             return page_of(head, limit)
-        fields = '"offset" - 1, key, headers, value, time'
+        fields = '"offset" - 1, id, key, headers, value, time'
         sql = f'SELECT {fields} FROM commands WHERE "offset" > ? ORDER BY "offset" LIMIT ?'  # noqa: S608 -- ours
         with closing(self._quick.execute(sql, (start, limit))) as rows:
             return page_of(map(_command, rows), limit)
@@ -167,10 +170,6 @@ class SqliteLog:
         sql = 'SELECT "offset" - 1, key, headers, value FROM facts WHERE "offset" > ? ORDER BY "offset" LIMIT ?'
         with closing(self._quick.execute(sql, (start, limit))) as rows:
             return page_of(map(_fact, rows), limit)
-
-    async def by_slot(self, below: int) -> Mapping[int, Sequence[int]]:
-        """Return the offsets of all facts below this one, by slot."""
-        return sqlite_slots.by_slot(self._quick, below)
 
     async def stream(self, name: str) -> Sequence[FactRecord]:
         """Return the records of a stream, given its full name or the id at its end."""
@@ -193,14 +192,14 @@ class SqliteLog:
         del partition
         sql = 'SELECT value FROM outcomes WHERE command = ? ORDER BY "offset" DESC LIMIT 1'
         row = self._quick.execute(sql, (command,)).fetchone()
-        return OutcomeRecord(command, row[0]) if row else None
+        return OutcomeRecord(command, unpack_outcome(row[0])) if row else None
 
     async def outcomes(self, partition: int, start: int, limit: int) -> Sequence[tuple[int, OutcomeRecord]]:
         """Return at most `limit` outcomes from offset `start` on, each with its offset."""
         del partition
         sql = 'SELECT "offset" - 1, command, value FROM outcomes WHERE "offset" > ? ORDER BY "offset" LIMIT ?'
         rows = self._quick.execute(sql, (start, limit))
-        return [(at, OutcomeRecord(command, value)) for at, command, value in rows]
+        return [(at, OutcomeRecord(command, unpack_outcome(value))) for at, command, value in rows]
 
     async def outcomes_end(self, partition: int) -> int:
         """Return the offset after the last outcome."""
@@ -210,6 +209,7 @@ class SqliteLog:
     async def take(self, partition: int) -> None:
         """Become the sequencer of the partition: the previous one is fenced."""
         del partition
+        self._mark_format()
         with all_or_nothing(self._durable) as database:
             database.execute("UPDATE sequencing SET generation = generation + 1")
             (self._generation,) = database.execute("SELECT generation FROM sequencing").fetchone()
@@ -291,6 +291,11 @@ class SqliteLog:
         sqlite_scrub.rewrite(self._durable)
         return await self.cut_off()
 
+    def _mark_format(self) -> None:
+        if not self._marked:
+            self._quick.execute(f"PRAGMA user_version={FORMAT}")
+            self._marked = True
+
     def _shorten_log(self) -> None:
         """Checkpoint a long write-ahead log. Where that is safe, SQLite does it within a commit."""
         log = self._path.with_name(f"{self._path.name}-wal")
@@ -330,7 +335,7 @@ def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> 
             database.executemany(sql, rows)
 
     insert = "INSERT INTO facts (key, stream, headers, value) VALUES (?, ?, ?, ?)"
-    many(insert, [(f.key, f.headers["stream"], _text(f.headers), f.value) for f in transaction.facts])
+    many(insert, [(f.key, f.headers["stream"], pack_headers(f.headers, f.key), f.value) for f in transaction.facts])
     many("DELETE FROM facts WHERE key = ? AND value IS NOT NULL", [(key,) for key in transaction.tombstones])
     many(insert, [(key, None, "{}", None) for key in transaction.tombstones])
     # An undecided repeat with the same id is still needed.
@@ -342,9 +347,9 @@ def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> 
     if transaction.control:
         database.execute("DELETE FROM facts WHERE key = ?", (CONTROL_KEY,))
         control = _control(transaction)
-        database.execute(insert, (CONTROL_KEY, None, _text(control.headers), control.value))
+        database.execute(insert, (CONTROL_KEY, None, pack_headers(control.headers, CONTROL_KEY), control.value))
     outcomes = "INSERT INTO outcomes (command, value, time) VALUES (?, ?, ?)"
-    many(outcomes, [(o.key, o.value, now) for o in transaction.outcomes])
+    many(outcomes, [(o.key, pack_outcome(o.value), now) for o in transaction.outcomes])
     dead = "INSERT OR REPLACE INTO dead_letters VALUES (?, ?, ?)"
     many(dead, [(letter.key, letter.reason, now) for letter in transaction.dead_letters])
 
@@ -374,15 +379,11 @@ def _sequence(database: sqlite3.Connection, table: str) -> int:
     return int(row[0]) if row else 0
 
 
-def _text(headers: object) -> str:
-    return canonical_json.plain(headers).decode()
+def _command(row: tuple[int, str, str, bytes | str, bytes | None, int]) -> CommandRecord:
+    at, identifier, key, headers, value, time = row
+    return CommandRecord(key, unpack_headers(headers, identifier), value, at, time)
 
 
-def _command(row: tuple[int, str, str, bytes | None, int]) -> CommandRecord:
-    at, key, headers, value, time = row
-    return CommandRecord(key, canonical_json.headers(headers), value, at, time)
-
-
-def _fact(row: tuple[int, str, str, bytes | None]) -> FactRecord:
+def _fact(row: tuple[int, str, bytes | str, bytes | None]) -> FactRecord:
     at, key, headers, value = row
-    return FactRecord(key, canonical_json.headers(headers), value, at)
+    return FactRecord(key, unpack_headers(headers, key), value, at)

@@ -1,6 +1,6 @@
 """Find what memories, spaces, sessions and events said before they were changed, for a copy of a person's data.
 
-The views have only what applies now. Each slot with something of the person is read once.
+The views have only what applies now.
 """
 
 from __future__ import annotations
@@ -11,13 +11,11 @@ from typing import Any
 
 from mnemolog.audit.log_reader import About, Facts, collected
 from mnemolog.audit.past.being_erased import Hiding
-from mnemolog.audit.slot_places import OfSlot, SlotPlaces
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryUpdated
 from mnemolog.domain.aggregates.session import EventAppended, EventUpdated, SessionCreated, SessionUpdated
 from mnemolog.domain.aggregates.space import SpaceCreated, SpaceUpdated
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.audit import Earlier
-from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.schema import Json, sent
 from mnemolog.domain.values.streams import fact_key, own_id
@@ -36,24 +34,18 @@ _WRITTEN = (
 _COUNTED = {"version", "tokens"}
 
 
-async def earlier(log: Facts, places: SlotPlaces, partitions: int, tenant: str, ids: Collection[str]) -> Earlier:
+async def earlier(log: Facts, partitions: Sequence[int], tenant: str, ids: Collection[str]) -> Earlier:
     """Return the replaced values of what has these ids, without what is being erased."""
-    slots: dict[int, set[str]] = defaultdict(set)
-    for identifier in ids:
-        if (slot := About(stream=identifier).slot) is not None:
-            slots[slot].add(identifier)
+    of_tenant, mine, hiding = About(tenant=tenant), set(ids), Hiding(log)
+
+    def wanted(record: FactRecord) -> bool:
+        return of_tenant.wants(record) and own_id(record.headers["stream"]) in mine
+
+    records = await collected(hiding, partitions, wanted)
+    await hiding.caught_up(partitions)
     found: Earlier = {}
-    of_tenant = About(tenant=tenant)
-    for slot, mine in slots.items():
-        where, hiding = [partition_of(slot, partitions)], Hiding(OfSlot(log, places, slot))
-
-        def wanted(record: FactRecord, mine: Collection[str] = mine) -> bool:
-            return of_tenant.wants(record) and own_id(record.headers["stream"]) in mine
-
-        records = await collected(hiding, where, wanted)
-        await hiding.caught_up(where)
-        for key, replaced in _replaced(records, hiding):
-            found.setdefault(key, []).append(replaced)
+    for key, replaced in _replaced(records, hiding):
+        found.setdefault(key, []).append(replaced)
     return found
 
 

@@ -13,6 +13,7 @@ import time
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 
+from mnemolog.audit.fact_index import read_at
 from mnemolog.audit.log_reader import Facts
 from mnemolog.audit.past.history import HistoryEntry, history
 from mnemolog.audit.service import OpenFacts
@@ -23,6 +24,7 @@ from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.ports.audit import NotAsked
 from mnemolog.domain.ports.changes import GONE, ChangesPage, ChangesWanted, ToldChange
 from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.values import fact_lists
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.schema import Json
@@ -77,7 +79,9 @@ class LogChanges:
         ends = await reached(self._store, self._partitions)
         places = below(ends, before)
         async with self._opened() as log:
-            found, left = await newest_first(log, places, limit, lambda at, some: self._readable(at, some, wanted))
+            found, left = await newest_first(
+                log, self._store, wanted.tenant, places, limit, lambda at, some: self._readable(at, some, wanted)
+            )
             entries = await _compared(log, [one.item for one in found])
         return ChangesPage(entries, cursor(left) if any(left) else None, cursor(ends))
 
@@ -90,27 +94,36 @@ class LogChanges:
                     message = "this cursor lies behind the end of the log: it is of another one; begin without it"
                     raise NotAsked(message)
             while True:
-                began = list(at)
+                idle = True
                 for partition, end in enumerate(await reached(self._store, self._partitions)):
                     while at[partition] < end:
-                        some = [one for one in await log.facts(partition, at[partition], _STRETCH) if one.offset < end]
-                        if not some:
-                            break  # the log is slow or has only markers here, so nothing is skipped
+                        some, read_until = await self._read_on(log, partition, wanted.tenant, at[partition], end)
                         looked = time.monotonic()
                         found = await self._readable(partition, some, wanted, erasures=True)
                         entries = await _compared(log, [one.item for one in found])
                         for one, entry in zip(found, entries, strict=True):
                             if time.monotonic() - looked > _FRESH:
                                 break  # the reader was slow, and something may have been hidden since: check again
-                            at[partition] = one.offset + 1
+                            at[partition], idle = one.offset + 1, False
                             yield ToldChange(cursor(at), entry)
                         else:
-                            at[partition] = some[-1].offset + 1
-                if at == began or not live:
+                            at[partition] = read_until
+                if idle or not live:
                     yield ToldChange(cursor(at), None)
                     if not live:
                         return
                     await asyncio.sleep(_LOOK)
+
+    async def _read_on(
+        self, log: Facts, partition: int, tenant: str, start: int, end: int
+    ) -> tuple[Sequence[FactRecord], int]:
+        """Return a tenant's next records in a range of offsets, and the offset at which to go on."""
+        listed = fact_lists.of_tenant(tenant)
+        offsets = await self._store.offsets(partition, listed, start=start, below=end, limit=_STRETCH)
+        if not offsets:
+            return [], end
+        records = await read_at(log, partition, offsets)
+        return records, (records[-1].offset if records else offsets[-1]) + 1
 
     async def _readable(
         self, partition: int, records: Sequence[FactRecord], wanted: ChangesWanted, *, erasures: bool = False

@@ -1,4 +1,4 @@
-"""Read the log backwards, through all partitions at once, ordered by time.
+"""Read a tenant's facts backwards, through all partitions at once, ordered by time.
 
 A page ends after `_MOST` records, even if it has found little. Its cursor contains the place in each partition.
 """
@@ -10,13 +10,15 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, NamedTuple, TypeVar
 
+from mnemolog.audit.fact_index import read_at
 from mnemolog.audit.log_reader import Facts
 from mnemolog.domain.ports.audit import NotAsked
 from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.values import fact_lists
 from mnemolog.domain.values.records import FactRecord
 
-_STRETCH, _LONGEST, _MOST = 256, 2_048, 20_000
-"""Number of records: at most in the first read, in a later read, and for one page."""
+_LONGEST, _MOST = 2_048, 20_000
+"""Number of records: at most in one read, and for one page."""
 _CURSOR = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})*")
 _T = TypeVar("_T")
 
@@ -60,16 +62,15 @@ def below(ends: Sequence[int], before: str | None) -> list[int]:
 
 
 async def newest_first(
-    log: Facts, places: Sequence[int], limit: int, take: Take[_T]
+    log: Facts, store: Store, tenant: str, places: Sequence[int], limit: int, take: Take[_T]
 ) -> tuple[list[AtOffset[_T]], list[int]]:
     """Return the newest items before these places, and the places where the next page begins."""
-    first = min(_STRETCH, 8 * limit)
-    parts = [_Backwards(log, partition, at, take, first) for partition, at in enumerate(places)]
+    first = limit // len(places) + 1
+    parts = [_Backwards(log, store, tenant, partition, at, take, first) for partition, at in enumerate(places)]
     found: list[AtOffset[_T]] = []
     while len(found) < limit:
-        for part in parts:
-            while part.unknown and sum(one.looked for one in parts) < _MOST:
-                await part.read()
+        while (unknown := [part for part in parts if part.unknown]) and sum(part.looked for part in parts) < _MOST:
+            await min(unknown, key=lambda part: part.looked).read()
         if any(part.unknown for part in parts):
             break  # other partitions must be read to find the next item
         newest = max((part for part in parts if part.found), key=lambda one: one.found[0].time, default=None)
@@ -82,9 +83,11 @@ async def newest_first(
 class _Backwards(Generic[_T]):
     """One partition. `found` has the items that were not returned yet, newest first."""
 
-    def __init__(self, log: Facts, partition: int, at: int, take: Take[_T], size: int) -> None:
+    def __init__(
+        self, log: Facts, store: Store, tenant: str, partition: int, at: int, take: Take[_T], size: int
+    ) -> None:
         self._log, self._partition, self._at, self._take = log, partition, at, take
-        self._size = size
+        self._store, self._list, self._size = store, fact_lists.of_tenant(tenant), size
         self.looked = 0
         self.found: deque[AtOffset[_T]] = deque()
 
@@ -100,13 +103,12 @@ class _Backwards(Generic[_T]):
 
     async def read(self) -> None:
         """Read the records before the current place."""
-        start = at = max(0, self._at - self._size)
-        while at < self._at:
-            page = await self._log.facts(self._partition, at, self._at - at)
-            page = [record for record in page if record.offset < self._at]
-            if not page:
-                break
+        unread = offsets = await self._store.offsets(
+            self._partition, self._list, below=self._at, limit=self._size, last=True
+        )
+        while page := await read_at(self._log, self._partition, unread):
             self.found.extendleft(await self._take(self._partition, page))
-            at = page[-1].offset + 1
-        self.looked += self._at - start
-        self._at, self._size = start, min(2 * self._size, _LONGEST)
+            unread = [offset for offset in unread if offset > page[-1].offset]
+        self.looked += len(offsets)
+        self._at = offsets[0] if len(offsets) == self._size else 0
+        self._size = min(2 * self._size, _LONGEST)

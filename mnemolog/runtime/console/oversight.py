@@ -7,36 +7,33 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
+import re
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple
 
+from mnemolog.audit.fact_index import read_at
 from mnemolog.audit.service import OpenFacts
 from mnemolog.domain.aggregates.access import Right, client_rights, token_rights
 from mnemolog.domain.aggregates.person import PersonErased
 from mnemolog.domain.codec import decode_fact
-from mnemolog.domain.erasure.owner import OwnerClosed
+from mnemolog.domain.ports.audit import NotAsked
 from mnemolog.domain.ports.oversight import ErasuresPage
 from mnemolog.domain.ports.retention import Category
-from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.ports.usage import LastUse, last_uses
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in
-from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.schema import Json
-from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import DAY, SECOND, to_text
+from mnemolog.projections.owned import Source, merge_pages
 from mnemolog.projections.people import Note, StorePeople
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.views import keys
-from mnemolog.runtime.console.newest_first import AtOffset, below, cursor, newest_first, reached
 from mnemolog.runtime.console.receipts import ErasureReceipts
 from mnemolog.runtime.retention.remains import NotPurged
 from mnemolog.runtime.settings.nightly import Nightly
 from mnemolog.runtime.settings.settings import Settings
 
-_ENDS = {PersonErased.TYPE, OwnerClosed.TYPE}
-_KEPT = 100
+_CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")
 _LATE = 60 * SECOND
 """The files of a place are marked as not clean within this time after an erasure."""
 _TOPICS = 7 * DAY + 6 * 3_600 * SECOND
@@ -71,8 +68,6 @@ class StoreOversight:
         self._clock, self._partitions = clock, partitions
         self._queries, self._due = StoreQueries(store, partitions), StoreDue(store, partitions)
         self._people = StorePeople(store, partitions)
-        self._known: OrderedDict[tuple[str, str], _Ended] = OrderedDict()
-        """Finished erasures, which never change, so that repeated requests are fast."""
 
     async def waiting(self, tenant: str) -> Sequence[Json]:
         """Return the number and age of what is hidden but not erased, by kind."""
@@ -92,19 +87,15 @@ class StoreOversight:
         ]
 
     async def erasures(self, tenant: str, before: str | None, limit: int) -> ErasuresPage:
-        """Return the erasures in progress, then the finished ones in the log."""
-        places = below(await reached(self._store, self._partitions), before)
-        notes = [] if before is not None else await self._people.notes()
-        begun = [_begun(note) for note in reversed(notes) if (note.tenant, note.what) == (tenant, "erasure")]
-
-        async def take(partition: int, records: Sequence[FactRecord]) -> Sequence[AtOffset[_Ended]]:
-            del partition
-            ended = [(one.offset, _ended(one, tenant)) for one in records]
-            return [AtOffset(offset, one.time, one) for offset, one in ended if one is not None]
-
-        async with self._opened() as log:
-            found, left = await newest_first(log, places, limit, take)
-        return ErasuresPage([*begun, *(one.item.plain() for one in found)], cursor(left) if any(left) else None)
+        """Return the erasures in progress, then the finished ones, newest first."""
+        notes = [] if before is not None else await self._people.notes(tenant)
+        begun = [_begun(note) for note in reversed(notes) if note.what == "erasure"]
+        sources = [Source(partition, keys.index("erasures", tenant)) for partition in range(self._partitions)]
+        after = None if before is None else _parse_cursor(tenant, before)
+        page = await merge_pages(self._store, sources, limit=limit + 1, after=after, newest_first=True)
+        rows = [row for _, _, row in page[:limit]]
+        following = f"{rows[-1]['time']}.{rows[-1]['id']}" if len(page) > limit else None
+        return ErasuresPage([*begun, *map(_describe_finished, rows)], following)
 
     async def erasure(self, tenant: str, identifier: str) -> Json | None:
         """Return an erasure and what is left of it: rows first, then files."""
@@ -112,23 +103,19 @@ class StoreOversight:
         if known is None:
             return None
         partition = partition_of(slot_in(known), self._partitions)
-        named = [keys.person(tenant, known), keys.owner(tenant, known)]
-        person, owner = await self._store.rows(partition, named)
+        named = [keys.person(tenant, known), keys.owner(tenant, known), keys.erasure(tenant, known)]
+        person, owner, ended = await self._store.rows(partition, named)
         if person is not None and person["what"] == "erasure":
             note = next((one for one in await self._people.notes(tenant, person["user"]) if one.id == known), None)
             return None if note is None else _begun(note)
         if owner is not None:
             return {"id": known, "kind": "owner", "time": None, "actor": None, "things": None, "state": "taking"}
-        ended = self._known.get((tenant, known)) or await self._find(tenant, known, partition)
         if ended is None:
             return None
-        self._known[tenant, known] = ended
-        while len(self._known) > _KEPT:
-            self._known.popitem(last=False)
-        left = await self._left(ended.things)
-        places = [] if left else await self._files(ended.time)
+        left = await self._left(await self._read_things(partition, ended))
+        places = [] if left else await self._files(ended["time"])
         state = "taking" if left else "overwriting" if places else "gone"
-        return ended.plain() | {"left": left, "places": places, "state": state}
+        return _describe_finished(ended) | {"left": left, "places": places, "state": state}
 
     async def receipt(self, tenant: str, identifier: str) -> Json | None:
         """Return the signed receipt of an erasure, or of a memory or another thing that was erased."""
@@ -138,8 +125,8 @@ class StoreOversight:
     async def principals(self, tenant: str) -> Sequence[Json]:
         """Return the tenant's clients and tokens, with their last use."""
         used = last_uses(await self._uses())
-        clients = [one for one in await self._queries.all_clients() if one["tenant"] == tenant]
-        tokens = [one for one in await self._queries.all_tokens() if one["tenant"] == tenant]
+        clients = await self._queries.all_clients(tenant)
+        tokens = await self._queries.all_tokens(tenant)
         found: list[tuple[str, int, str | None, frozenset[Right]]] = []
         for client in clients:
             rights = client_rights(client["roles"], admin=client["admin"])
@@ -172,24 +159,14 @@ class StoreOversight:
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
-    async def _find(self, tenant: str, identifier: str, partition: int) -> _Ended | None:
-        """Find an erasure in the partition of its id, reading backwards."""
-        ends = await reached(self._store, self._partitions)
-        places = [end if at == partition else 0 for at, end in enumerate(ends)]
-
-        async def take(at: int, records: Sequence[FactRecord]) -> Sequence[AtOffset[_Ended]]:
-            del at
-            ended = [(one.offset, _ended(one, tenant)) for one in records]
-            return [
-                AtOffset(offset, one.time, one) for offset, one in ended if one is not None and one.id == identifier
-            ]
-
+    async def _read_things(self, partition: int, erasure: Row) -> Sequence[str]:
+        """Return the keys of the rows that went with an erasure, from its last fact."""
+        if not erasure["things"]:
+            return ()
         async with self._opened() as log:
-            while any(places):
-                found, places = await newest_first(log, places, 1, take)
-                if found:
-                    return found[0].item
-        return None
+            records = await read_at(log, partition, [erasure["offset"]])
+        payloads = [decode_fact(record, linked=False).payload for record in records]
+        return [key for payload in payloads if isinstance(payload, PersonErased) for key in payload.things]
 
     async def _left(self, things: Sequence[str]) -> int:
         """Return how many of these rows still exist."""
@@ -212,34 +189,18 @@ class StoreOversight:
         return [*found, *(["Kafka's topics"] if kafka else [])]
 
 
-class _Ended(NamedTuple):
-    """The contents of an erasure's last fact."""
+def _parse_cursor(tenant: str, cursor: str) -> tuple[int, str]:
+    if (found := _CURSOR.fullmatch(cursor)) is None:
+        message = "a cursor must be one that an earlier answer named"
+        raise NotAsked(message)
+    return int(found[1]), keys.erasure(tenant, found[2])
 
-    id: str
-    kind: str
-    time: int
-    actor: str
-    things: Sequence[str]
 
-    def plain(self) -> Json:
-        """Return JSON values. For an owner, the number of things is unknown."""
-        things = len(self.things) if self.kind == "person" else None
-        told = {"id": self.id, "kind": self.kind, "time": to_text(self.time), "actor": self.actor}
-        return {**told, "things": things, "state": "erased"}
+def _describe_finished(row: Row) -> Json:
+    fields = {name: row[name] for name in ("id", "kind", "actor", "things")}
+    return {**fields, "time": to_text(row["time"]), "state": "erased"}
 
 
 def _begun(note: Note) -> Json:
     told = {"id": note.id, "kind": "person", "time": to_text(note.created), "actor": note.actor}
     return {**told, "things": len(note.things), "state": "hiding"}
-
-
-def _ended(record: FactRecord, tenant: str) -> _Ended | None:
-    """Return the erasure that this record ends, or None: other tenants' records and ended holds do not count."""
-    if record.value is None or record.headers.get("ce_type") not in _ENDS or record.headers["tenant"] != tenant:
-        return None
-    fact = decode_fact(record, linked=False)
-    if isinstance(fact.payload, PersonErased):
-        if fact.payload.ends != "erasure":
-            return None
-        return _Ended(own_id(fact.stream), "person", fact.time, fact.actor, fact.payload.things)
-    return _Ended(own_id(fact.stream), "owner", fact.time, fact.actor, ())

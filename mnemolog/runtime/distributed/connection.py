@@ -6,6 +6,7 @@ import asyncio
 import logging
 from typing import Self
 
+from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.command_signing import Signatory
@@ -85,14 +86,22 @@ class Connected:
         reasons = {}
         if said := self.commands.trouble():
             reasons["kafka"] = said
+        states = await asyncio.gather(*map(self._check_partition, range(self.partitions)))
+        failures = [state for state in states if isinstance(state, str)]
+        # All gateways share a partition's trouble: if it made them unready, nobody would serve the other partitions.
+        if failures and not any(isinstance(state, Checkpoint) for state in states):
+            reasons["store"] = failures[0]
+        return reasons
+
+    async def _check_partition(self, partition: int) -> Checkpoint | str | None:
+        """Return a partition's checkpoint, None if it has no facts, or the reason why it cannot be read."""
         try:
             async with asyncio.timeout(_STORE_SECONDS):
-                await asyncio.gather(*map(self.store.reached, range(self.partitions)))
+                return await self.store.reached(partition)
         except Unavailable as error:
-            reasons["store"] = str(error)
+            return str(error)
         except TimeoutError:
-            reasons["store"] = "Redis does not answer"
-        return reasons
+            return "Redis does not answer"
 
     async def caught_up(self, seconds: float) -> None:
         """Wait until reads include everything that was in the log at the start. Raises Unavailable with the reason."""

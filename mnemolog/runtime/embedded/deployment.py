@@ -9,11 +9,12 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 
 from mnemolog.domain.codec import decode_outcome
-from mnemolog.domain.ports.audit import OnProgress, StoredVectors, StoredViews, silent
+from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder, SequencingLock, existing
+from mnemolog.runtime.embedded.views import fill_views, open_views
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import Heard, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import Bar
@@ -23,21 +24,6 @@ from mnemolog.runtime.settings.settings import Settings
 
 _POLL = 0.2
 _PAGE = 1_000
-
-
-async def _filled(folder: Folder, views: SqliteStore, told: OnProgress = silent) -> int:
-    """Project all facts into the views; return the end of the log. The caller must hold the sequencing lock."""
-    from mnemolog.projections.projector import Projector
-
-    log = folder.log()
-    try:
-        end = await log.end(0)
-        projector = Projector(log, views)
-        while await projector.step():
-            told("fill", projector.checkpoint.offset, end)
-        return end
-    finally:
-        await log.close()
 
 
 class DataFolder:
@@ -80,14 +66,7 @@ class DataFolder:
         from mnemolog.projections.stores.sqlite_dump import SqliteDump
 
         folder = existing(self._settings)
-        store = SqliteStore(folder.connection)  # deletes views of other versions
-        try:
-            lock = SequencingLock(folder)
-            if await store.checkpoint(0) is None and lock.acquire():  # a running server fills them itself
-                await _filled(folder, store)
-                lock.release()
-        finally:
-            await store.close()
+        await (await open_views(folder)).close()
         connection = folder.connection()
         try:
             yield SqliteDump(connection)
@@ -143,7 +122,7 @@ class DataFolder:
     async def projected(self) -> tuple[str, Sequence[PartitionProgress]]:
         """Return how far the views are behind the log. A folder has only one version of them."""
         folder = existing(self._settings)
-        log, views = folder.log(), SqliteStore(folder.connection)
+        views, log = await open_views(folder), folder.log()
         try:
             return "1", await progress(log, views, 1)
         finally:
@@ -158,7 +137,7 @@ class DataFolder:
             views = SqliteStore(folder.connection)
             try:
                 views.clear()
-                end = await _filled(folder, views, bar.tell)
+                end = await fill_views(folder, views, bar.tell)
             finally:
                 await views.close()
         sys.stdout.write(f"the views were filled again from {end} facts\n")

@@ -24,6 +24,7 @@ from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder, SequencingLock, existing
+from mnemolog.runtime.embedded.views import open_views
 from mnemolog.runtime.operator import accepted, envelope_of
 from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageErasing
 from mnemolog.runtime.settings.settings import Settings
@@ -48,8 +49,8 @@ class LocalOperator:
 
     async def __aenter__(self) -> Self:
         """Open the folder. Creates the database if necessary."""
+        self.store = await open_views(self._folder)
         self._log = self._folder.log()
-        self.store = SqliteStore(self._folder.connection)
         self.queries = StoreQueries(self.store)
         self.due = StoreDue(self.store)
         self.people = StorePeople(self.store)

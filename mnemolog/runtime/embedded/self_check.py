@@ -18,7 +18,6 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 
 from mnemolog.audit.verification.some_streams import SomeStreams
-from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.audit import Integrity
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.projections.projector import project
@@ -28,6 +27,7 @@ from mnemolog.projections.stores.sqlite_dump import SqliteDump
 from mnemolog.projections.views.keys import stream_of
 from mnemolog.runtime.process.threads import until_stopped
 from mnemolog.runtime.settings.nightly import Done
+from mnemolog.workers.log.sqlite_packing import unpack_headers
 
 _log = logging.getLogger(__name__)
 SHARE = 0.005
@@ -216,7 +216,7 @@ async def _streams(database: sqlite3.Connection, views: SqliteDump, names: Seque
 
 def _facts(database: sqlite3.Connection, names: Sequence[str], offset: int, limit: int) -> list[FactRecord]:
     found = [row for name in names for row in database.execute(_FACTS, (name, offset, limit))]
-    return [FactRecord(key, canonical_json.headers(text), value, at) for at, key, text, value in sorted(found)]
+    return [FactRecord(key, unpack_headers(text, key), value, at) for at, key, text, value in sorted(found)]
 
 
 async def _begin(database: sqlite3.Connection, views: SqliteDump) -> None:

@@ -10,13 +10,15 @@ from typing import Any
 
 from mnemolog.domain.integrity import canonical_json, hash_chain
 from mnemolog.domain.values.fact import SEALED
+from mnemolog.workers.log.sqlite_packing import unpack_headers
 
 Change = Callable[[sqlite3.Connection, random.Random], str]
 _FACTS = 'SELECT "offset", key, stream, headers, value FROM facts WHERE stream IS NOT NULL ORDER BY "offset"'
 
 
 def _facts(database: sqlite3.Connection) -> list[Any]:
-    return database.execute(_FACTS).fetchall()
+    rows = database.execute(_FACTS)
+    return [(at, key, name, json.dumps(unpack_headers(headers, key)), value) for at, key, name, headers, value in rows]
 
 
 def flip_value(database: sqlite3.Connection, dice: random.Random) -> str:

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from mnemolog.audit.fact_index import FactIndex
 from mnemolog.audit.log_reader import Facts
 from mnemolog.audit.service import LogAudits
 from mnemolog.domain.ports.audit import AuditQuestion
@@ -42,7 +43,7 @@ def audits_of(line: Pipeline) -> LogAudits:
     async def opened() -> AsyncIterator[Facts]:
         yield line.log
 
-    return LogAudits(opened, line.partitions, project, HashingEmbedder())
+    return LogAudits(opened, FactIndex(line.store, line.partitions), project, HashingEmbedder())
 
 
 def got(server: Server, path: str, **asked: str) -> Any:
@@ -62,6 +63,7 @@ def line() -> Pipeline:
     line.say(delete_memory(line.gone))  # type: ignore[attr-defined]
     line.other = line.say(add_memory("of bolt"), tenant="bolt")  # type: ignore[attr-defined]
     line.say(create_client(), set_retention(memory_days=3))
+    line.project()
     for partition in range(2):
         line.log.compact(partition, nulls=True)
     return line
@@ -206,7 +208,7 @@ def test_a_text_is_embedded_once() -> None:
         yield line.log
 
     embedder = Counting()
-    audits = LogAudits(opened, line.partitions, project, embedder)
+    audits = LogAudits(opened, FactIndex(line.store, line.partitions), project, embedder)
 
     async def search() -> Any:
         return await audits.search(Scope("acme", "bot", "ann"), "who likes tea", 0.0, 10, to_text(NOON + 9_000))
@@ -231,7 +233,7 @@ def test_who_asks_and_hangs_up_holds_nobody_up(line: Pipeline) -> None:
             free.wait(20)
         yield line.log
 
-    audits = LogAudits(opened, line.partitions, project, HashingEmbedder())
+    audits = LogAudits(opened, FactIndex(line.store, line.partitions), project, HashingEmbedder())
 
     async def story() -> None:
         asked = [asyncio.create_task(audits.history(AuditQuestion("acme", stream="x"))) for _ in range(40)]

@@ -1,4 +1,4 @@
-"""A question about one slot reads its facts, all of them, and few others, however the log is asked."""
+"""A question about one slot reads its facts, all of them, and few others, also while the views lag."""
 
 from __future__ import annotations
 
@@ -8,17 +8,18 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog.audit.fact_index import FactIndex
 from mnemolog.audit.log_reader import Facts, pages
-from mnemolog.audit.slot_places import KnowsSlots, OfSlot, SlotPlaces
 from mnemolog.domain.values.records import FactRecord
+from mnemolog.projections.projector import Projector
 from tests.unit.audit.busy import Folder
 from tests.wishes import add_memory, add_message, create_client, delete_memory
 
 pytestmark = pytest.mark.unit
 
 
-class Plain:
-    """A log that does not know its slots, and counts what is read."""
+class CountingLog:
+    """A log that counts what is read."""
 
     def __init__(self, log: Facts) -> None:
         """Wrap a log."""
@@ -37,16 +38,14 @@ async def everything(log: Facts) -> list[FactRecord]:
     return [record async for page in pages(log, 0) for record in page]
 
 
-@pytest.mark.parametrize("plain", [False, True])
-def test_a_slot_is_read_whole_and_alone(tmp_path: Path, plain: bool) -> None:
+def test_a_slot_is_read_whole_and_alone(tmp_path: Path) -> None:
     """Before and after more is written and erased; credentials, whose streams have no id, count, too."""
 
     async def story() -> None:
         folder = Folder(tmp_path / "log.db")
         await folder.sequencing.start()
-        log: Facts = Plain(folder.log) if plain else folder.log
-        assert isinstance(log, KnowsSlots) != plain
-        places = SlotPlaces()
+        log, index = CountingLog(folder.log), FactIndex(folder.store)
+        older = await index.slots([])
         ids: list[str] = []
         for turn in range(3):
             wishes = [add_memory(f"text {n}", invoker=f"{n % 40}") for n in range(120)]
@@ -55,13 +54,16 @@ def test_a_slot_is_read_whole_and_alone(tmp_path: Path, plain: bool) -> None:
             whole = [record for record in await everything(log) if "slot" in record.headers]
             slots = {int(record.headers["slot"]) for record in whole}
             assert len(slots) > 30
+            while await Projector(folder.log, folder.store).step():
+                pass
             for slot in slots:
-                found = [one for one in await everything(OfSlot(log, places, slot)) if one.value is not None]
-                assert found == [one for one in whole if int(one.headers["slot"]) == slot and one.value is not None]
-            if isinstance(log, Plain):
                 log.read = 0
-                await everything(OfSlot(log, places, next(iter(slots))))
-                assert log.read < len(whole)
+                found = await everything((await index.slots([slot])).reader(log))
+                assert [one for one in found if one.value] == [one for one in whole if int(one.headers["slot"]) == slot]
+                assert log.read < len(whole) / 5
+            if turn:
+                assert [one for one in await everything(older.reader(log)) if "slot" in one.headers] == whole
+            older = await index.tenant("acme")
         await folder.log.close()
 
     asyncio.run(story())

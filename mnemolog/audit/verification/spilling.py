@@ -1,0 +1,67 @@
+"""A dictionary that moves its entries to a temporary file when they become many, so that an audit's memory is bounded.
+
+SQLite removes the file's name as soon as it has opened it: nothing stays behind, however the process ends.
+"""
+
+from __future__ import annotations
+
+import pickle
+import sqlite3
+import weakref
+from collections.abc import Iterator, MutableMapping
+from typing import TypeVar
+
+IN_MEMORY = 5_000
+_V = TypeVar("_V")
+
+
+class SpillingDict(MutableMapping[str, _V]):
+    """A value that was read may be a copy: assign it before changing it in place."""
+
+    def __init__(self) -> None:
+        """Start empty, and without a file."""
+        self._recent: dict[str, _V] = {}
+        self._file: sqlite3.Connection | None = None
+
+    def __getitem__(self, key: str) -> _V:
+        """Return a value from memory, or from the file."""
+        if self._file is None or key in self._recent:
+            return self._recent[key]
+        for (stored,) in self._file.execute("SELECT value FROM entries WHERE key = ?", (key,)):
+            value: _V = pickle.loads(stored)  # noqa: S301 -- only this object can write the file
+            return value
+        raise KeyError(key)
+
+    def __setitem__(self, key: str, value: _V) -> None:
+        """Keep a value in memory, at least until the next assignment."""
+        if len(self._recent) >= IN_MEMORY and key not in self._recent:
+            self._spill()
+        self._recent[key] = value
+
+    def __delitem__(self, key: str) -> None:
+        """Delete an entry in both places."""
+        stored = self._file is not None and self._file.execute("DELETE FROM entries WHERE key = ?", (key,)).rowcount
+        if key in self._recent or not stored:
+            del self._recent[key]
+
+    def __iter__(self) -> Iterator[str]:
+        """Yield the keys, in any order."""
+        if self._file is None:
+            return iter(self._recent)
+        return (key for (key,) in self._spill().execute("SELECT key FROM entries"))
+
+    def __len__(self) -> int:
+        """Count the entries."""
+        if self._file is None:
+            return len(self._recent)
+        return int(self._spill().execute("SELECT count(*) FROM entries").fetchone()[0])
+
+    def _spill(self) -> sqlite3.Connection:
+        if self._file is None:
+            self._file = sqlite3.connect("", check_same_thread=False)
+            weakref.finalize(self, self._file.close)
+            self._file.executescript("PRAGMA journal_mode=OFF; CREATE TABLE entries (key TEXT PRIMARY KEY, value BLOB)")
+        entries = ((key, pickle.dumps(value)) for key, value in self._recent.items())
+        self._file.executemany("INSERT OR REPLACE INTO entries VALUES (?, ?)", entries)
+        self._recent.clear()
+        return self._file

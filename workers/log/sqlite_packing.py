@@ -1,0 +1,70 @@
+"""Compress headers and outcomes in the embedded log: they mostly repeat constants and the record's own key.
+
+The values of facts and commands stay as they are, so anybody can search the file for an erased text. Rows of format 1
+have plain JSON, and are never rewritten. The dictionaries are part of the file's format: they must not change.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Mapping
+
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.errors import Corrupt
+
+_PACKED = b"\x01"
+_WINDOW = -11
+"""Deflate without a header, looking back 2 KiB."""
+_HEADERS = (
+    b'memory.add-memory.v1session.append-events.v1message.add-messages.v1","tenant":"local","actor":"anonymous"}'
+    b'client/token/memory.memory-added.v1session.event-appended.v1{"ce_type":"message.message-added.v1","ce_time":"202'
+    b'Z","ce_subject":"message/","tenant":"local","stream":"","version":"0","slot":"","ordinal":"","command":"'
+    b'","index":"0","count":"1","actor":"anonymous","rules":"","ce_specversion":"1.0","ce_source":"mnemolog",'
+    b'"content-type":"application/json","ce_id":"","source":"0:","chain":"'
+)
+_OUTCOME = (
+    b'/memory//session/{"status":"accepted","position":"0:","repeated":false,"facts":[{"stream":"local/group/'
+    b'","version":0,"subject":"message/","time":"202Z"}],"source":"0:'
+)
+
+
+def pack_headers(headers: Mapping[str, str], name: str) -> bytes:
+    """Return headers as they are stored. `name` is the key of their fact, or the id of their command."""
+    return _pack(canonical_json.plain(headers), _HEADERS + name.encode())
+
+
+def unpack_headers(stored: bytes | str, name: str) -> dict[str, str]:
+    """Return stored headers. Raises Corrupt."""
+    try:
+        text = stored if isinstance(stored, str) else _unpack(stored, _HEADERS + name.encode()).decode()
+        return canonical_json.headers(text)
+    except ValueError:
+        raise _damaged() from None
+
+
+def pack_outcome(value: bytes) -> bytes:
+    """Return the value of an outcome as it is stored."""
+    return _pack(value, _OUTCOME)
+
+
+def unpack_outcome(stored: bytes) -> bytes:
+    """Return the value of a stored outcome. Raises Corrupt."""
+    return _unpack(stored, _OUTCOME)
+
+
+def _pack(data: bytes, dictionary: bytes) -> bytes:
+    deflate = zlib.compressobj(wbits=_WINDOW, memLevel=3, zdict=dictionary)
+    return _PACKED + deflate.compress(data) + deflate.flush()
+
+
+def _unpack(stored: bytes, dictionary: bytes) -> bytes:
+    if not stored.startswith(_PACKED):
+        return stored
+    try:
+        return zlib.decompressobj(_WINDOW, dictionary).decompress(stored[1:])
+    except zlib.error:
+        raise _damaged() from None
+
+
+def _damaged() -> Corrupt:
+    return Corrupt("a record in the log is damaged; restore the data folder from a backup")
