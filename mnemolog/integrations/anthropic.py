@@ -14,21 +14,25 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import posixpath
+import re
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
 from typing import Any
 
 from anthropic.lib.tools import BetaAbstractMemoryTool, BetaAsyncAbstractMemoryTool, ToolError
 
 from mnemolog.client import AsyncMemory, Conflict, Entry, MnemologError
+from mnemolog.integrations._shared import find_by_key, iter_entries, remove_entry, run_blocking
 
 _ROOT = "/memories"
 _EMPTY = "(an empty file)"
 """The text of an empty file, because a memory must have one."""
-_DEEP, _PAGE, _KILO = 2, 1_000, 1_024
+_DEEP, _KILO = 2, 1_024
+_MAX_VIEW = 16_000
+"""Characters. Claude is told that views are cut there."""
+_MAX_OCCURRENCES = 50
 
 
 class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
@@ -43,7 +47,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         agent: str = "assistant",
         cache_control: Any = None,
     ) -> None:
-        """`user` is the user whose files these are; `cache_control` is for the SDK.
+        """`user` is whose files these are. `cache_control` is the SDK's.
 
         `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
@@ -52,6 +56,8 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
         self._user, self._agent = user, agent
+        self._seen: dict[str | None, int] = {}
+        """By path, a hash of the text that Claude last viewed or wrote."""
 
     async def execute(self, command: Any) -> Any:
         """Run a command from Claude. Raises ToolError with a message for Claude."""
@@ -65,31 +71,32 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
 
     async def view(self, command: Any) -> str:
         """Return the lines of a file with their numbers, or the contents of a directory."""
-        path = _path(command.path)
+        path = _parse_path(command.path)
         file = await self._file(path)
         if file is None:
-            return await self._listing(path)
-        lines = _text(file).split("\n")
-        first, last = command.view_range or (1, -1)
-        shown = _numbered(lines, max(1, first), len(lines) if last == -1 else last)
+            return await self._view_directory(path)
+        lines = _get_text(file).split("\n")
+        self._seen[path] = hash(_get_text(file))
+        first, last = command.view_range if len(command.view_range or ()) == 2 else (1, -1)  # noqa: PLR2004 -- a pair
+        shown = _number_lines(lines, max(1, first), len(lines) if last == -1 else last)
         return f"Here's the content of {path} with line numbers:\n{shown}"
 
     async def create(self, command: Any) -> str:
         """Create a file."""
-        path = _path(command.path)
-        if path == _ROOT or await self._file(path) is not None or await self._below(path):
+        path = _parse_path(command.path)
+        if path == _ROOT or await self._file(path) is not None or await self._list_files(path):
             message = f"File {path} already exists: change it, or take another name"
             raise ToolError(message)
         await self._check_directory(path)
-        await self._add(path, command.file_text, 0)
+        await self._write(path, command.file_text)
         return f"File created successfully at: {path}"
 
     async def str_replace(self, command: Any) -> str:
         """Replace a text that occurs once in a file."""
-        path, file = await self._there(command.path)
+        path, file = await self._open_for_edit(command.path)
         old, new = command.old_str, command.new_str or ""
-        text = _text(file)
-        places = [at for at in range(len(text)) if text.startswith(old, at)] if old else []
+        text = _get_text(file)
+        places = [found.start() for found in islice(re.finditer(re.escape(old), text), _MAX_OCCURRENCES)]
         if not places:
             message = f"No replacement was performed, old_str `{old}` did not appear verbatim in {path}."
             raise ToolError(message)
@@ -101,54 +108,59 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             )
             raise ToolError(message)
         changed = text.replace(old, new)
-        await self._change(file, changed)
-        around = _numbered(changed.split("\n"), max(1, lines[0] - 2), lines[0] + new.count("\n") + 2)
+        await self._write(path, changed, file)
+        around = _number_lines(changed.split("\n"), max(1, lines[0] - 2), lines[0] + new.count("\n") + 2)
         return f"The memory file has been edited. Here is the snippet showing the change (with line numbers):\n{around}"
 
     async def insert(self, command: Any) -> str:
         """Insert lines after the line with this number, 0 for the beginning."""
-        path, file = await self._there(command.path)
-        lines = _text(file).removesuffix("\n").split("\n") if _text(file) else []
+        path, file = await self._open_for_edit(command.path)
+        lines = _get_text(file).removesuffix("\n").split("\n") if _get_text(file) else []
         if not 0 <= command.insert_line <= len(lines):
             message = (
                 f"Invalid `insert_line` parameter: {command.insert_line}. "
                 f"It should be within the range [0, {len(lines)}]."
             )
             raise ToolError(message)
-        lines.insert(command.insert_line, command.insert_text.removesuffix("\n"))
-        await self._change(file, "\n".join(lines) + "\n")
+        lines.insert(command.insert_line, command.insert_text.rstrip("\n"))
+        await self._write(path, "\n".join(lines).removesuffix("\n") + "\n", file)
         return f"The file {path} has been edited."
 
     async def delete(self, command: Any) -> str:
         """Erase a file, or all files of a directory."""
-        path = _path(command.path)
+        path = _parse_path(command.path)
         if path == _ROOT:
             message = f"{_ROOT} itself cannot be deleted: name the files or directories below it"
             raise ToolError(message)
-        for file in await self._those(path):
-            await self._memory.delete(file.id)
+        files = await self._find_files(path)
+        for file in files:
+            self._check_unchanged(file)
+        await self._remove(files)
         return f"Successfully deleted {path}"
 
     async def rename(self, command: Any) -> str:
         """Change the path of a file, or of all files of a directory."""
-        old, new = _path(command.old_path), _path(command.new_path)
-        files = await self._those(old)
+        old, new = _parse_path(command.old_path), _parse_path(command.new_path)
+        files = await self._find_files(old)
         if _ROOT in {old, new} or f"{new}/".startswith(f"{old}/"):
             message = f"{old} cannot become {new}"
             raise ToolError(message)
-        if await self._file(new) is not None or await self._below(new):
+        if await self._file(new) is not None or await self._list_files(new):
             message = f"The destination {new} already exists: take another name"
             raise ToolError(message)
         await self._check_directory(new)
-        for file in files:
-            await self._add(new + str(file.key)[len(old) :], _text(file), 0)
-            await self._memory.delete(file.id)
+        for file in files:  # all are copied first, so that one place has them all if this is interrupted
+            path = new + str(file.key)[len(old) :]
+            await self._memory.add(
+                file.text, user=self._user, agent=self._agent, key=path, metadata=file.metadata, expected=0
+            )
+            self._seen[path] = self._seen.get(file.key, hash(_get_text(file)))
+        await self._remove(files)
         return f"Successfully renamed {old} to {new}"
 
     async def clear_all_memory(self) -> str:
         """Erase all files of this user."""
-        for file in await self._below(_ROOT):
-            await self._memory.delete(file.id)
+        await self._remove(await self._list_files(_ROOT))
         return "All memory cleared"
 
     async def close(self) -> None:
@@ -156,34 +168,41 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         if self._own:
             await self._memory.close()
 
-    async def _listing(self, path: str) -> str:
-        files = await self._below(path)
+    async def _view_directory(self, path: str) -> str:
+        files = await self._list_files(path)
         if not files and path != _ROOT:
             raise _absent(path)
         sizes: dict[str, int] = {path: 0}
         for file in files:
-            size, parts = len(_text(file).encode()), str(file.key)[len(path) + 1 :].split("/")
+            size, parts = len(_get_text(file).encode()), str(file.key)[len(path) + 1 :].split("/")
             sizes[path] += size
             for depth in range(1, min(len(parts), _DEEP) + 1):
                 name = "/".join([path, *parts[:depth]]) + ("/" if depth < len(parts) else "")
                 sizes[name] = sizes.get(name, 0) + size
         header = f"Here're the files and directories up to {_DEEP} levels deep in {path}:"
-        return "\n".join([header, *(f"{_size(size)}\t{name}" for name, size in sorted(sizes.items()))])
+        lines = [header, *(f"{_format_size(size)}\t{name}" for name, size in sorted(sizes.items()))]
+        return _cut_view("\n".join(lines), f"There are {len(files)} files; view a directory below this one.")
 
-    async def _those(self, path: str) -> Sequence[Entry]:
+    async def _find_files(self, path: str) -> Sequence[Entry]:
         """Return the file with this path, or the files of this directory. Raises ToolError if there are none."""
         file = await self._file(path)
-        files = await self._below(path) if file is None else [file]
+        files = await self._list_files(path) if file is None else [file]
         if not files:
             raise _absent(path)
         return files
 
-    async def _there(self, named: str) -> tuple[str, Entry]:
-        path = _path(named)
+    async def _open_for_edit(self, named: str) -> tuple[str, Entry]:
+        path = _parse_path(named)
         file = await self._file(path)
         if file is None:
             raise _absent(path)
+        self._check_unchanged(file)
         return path, file
+
+    def _check_unchanged(self, file: Entry) -> None:
+        if self._seen.get(file.key) not in {None, hash(_get_text(file))}:
+            message = f"Somebody else has changed {file.key} meanwhile. Nothing was done: view it, then decide anew"
+            raise ToolError(message)
 
     async def _check_directory(self, path: str) -> None:
         """Raise ToolError if a file has the name of a directory in this path: the files below could not be listed."""
@@ -193,27 +212,29 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
                 raise ToolError(message)
 
     async def _file(self, path: str) -> Entry | None:
-        found = await self._memory.list(user=self._user, agent=self._agent, key=path, limit=1)
-        return found[0] if found else None
+        return await find_by_key(self._memory, self._user, self._agent, path)
 
-    async def _below(self, path: str) -> list[Entry]:
+    async def _list_files(self, path: str) -> list[Entry]:
         """Return the files of a directory, including its subdirectories."""
-        found, after = [], None
-        while True:
-            page = await self._memory.list(user=self._user, agent=self._agent, limit=_PAGE, after=after)
-            found += [one for one in page if (one.key or "").startswith(f"{path}/")]
-            after = page.next
-            if after is None:
-                return found
+        entries = iter_entries(self._memory, self._user, self._agent)
+        return [entry async for entry in entries if (entry.key or "").startswith(f"{path}/")]
 
-    async def _add(self, path: str, text: str, expected: int) -> None:
-        known = {} if text else {"empty": True}
+    async def _write(self, path: str, text: str, old: Entry | None = None) -> None:
+        kept = {name: value for name, value in old.metadata.items() if name != "empty"} if old else {}
         await self._memory.add(
-            text or _EMPTY, user=self._user, agent=self._agent, key=path, metadata=known, expected=expected
+            text or _EMPTY,
+            user=self._user,
+            agent=self._agent,
+            key=path,
+            metadata=kept if text else {**kept, "empty": True},
+            expected=old.version if old else 0,
         )
+        self._seen[path] = hash(text)
 
-    async def _change(self, file: Entry, text: str) -> None:
-        await self._add(str(file.key), text, file.version)
+    async def _remove(self, files: Sequence[Entry]) -> None:
+        for file in files:
+            await remove_entry(self._memory, file)
+            self._seen.pop(file.key, None)
 
 
 class MnemologMemoryTool(BetaAbstractMemoryTool):
@@ -234,25 +255,20 @@ class MnemologMemoryTool(BetaAbstractMemoryTool):
 
     def execute(self, command: Any) -> Any:
         """Run a command from Claude. Raises ToolError with a message for Claude."""
-        return _done(self._tool.execute(command))
+        return run_blocking(self._tool.execute(command))
 
     view = create = str_replace = insert = delete = rename = execute
 
     def clear_all_memory(self) -> str:
         """Erase all files of this user."""
-        return str(_done(self._tool.clear_all_memory()))
+        return str(run_blocking(self._tool.clear_all_memory()))
 
     def close(self) -> None:
         """Close the memory, unless the caller provided it."""
-        _done(self._tool.close())
+        run_blocking(self._tool.close())
 
 
-def _done(work: Any) -> Any:
-    with ThreadPoolExecutor(1) as elsewhere:  # this thread may have a running event loop
-        return elsewhere.submit(asyncio.run, work).result()
-
-
-def _path(named: str) -> str:
+def _parse_path(named: str) -> str:
     """Return a path in its shortest form. Raises ToolError if it is not below `/memories`."""
     path = posixpath.normpath(named) if named else named
     if f"{path}/".startswith(f"{_ROOT}/") and ".." not in named.split("/"):
@@ -265,13 +281,22 @@ def _absent(path: str) -> ToolError:
     return ToolError(f"The path {path} does not exist. Please provide a valid path.")
 
 
-def _size(size: int) -> str:
+def _format_size(size: int) -> str:
     return f"{size}B" if size < _KILO else f"{size / _KILO:.1f}K"
 
 
-def _text(file: Entry) -> str:
-    return "" if file.metadata.get("empty") else file.text
+def _get_text(file: Entry) -> str:
+    return "" if file.metadata.get("empty") and file.text == _EMPTY else file.text
 
 
-def _numbered(lines: Sequence[str], first: int, last: int) -> str:
-    return "\n".join(f"{number:>6}\t{line}" for number, line in enumerate(lines[first - 1 : last], first))
+def _number_lines(lines: Sequence[str], first: int, last: int) -> str:
+    view = "\n".join(f"{number:>6}\t{line}" for number, line in enumerate(lines[first - 1 : last], first))
+    return _cut_view(view, f"The file has {len(lines)} lines; use view_range to see the rest.")
+
+
+def _cut_view(view: str, advice: str) -> str:
+    if len(view) <= _MAX_VIEW:
+        return view
+    start = view[:_MAX_VIEW]
+    whole_lines = start.rpartition("\n")[0]
+    return f"{whole_lines or start}\n[Truncated at {_MAX_VIEW:,} characters. {advice}]"

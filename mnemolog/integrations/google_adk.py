@@ -12,12 +12,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import uuid
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -27,8 +25,16 @@ from google.adk.memory.memory_entry import MemoryEntry
 from google.adk.sessions import Session
 from google.genai import types
 
-from mnemolog.client import AsyncMemory, Conflict, Hit, NotFound, requests
+from mnemolog.client import AsyncMemory, Conflict, Entry, Hit, Invalid, NotFound
 from mnemolog.client.requests import LONGEST_QUERY
+from mnemolog.integrations._shared import (
+    find_by_id,
+    find_by_key,
+    map_concurrently,
+    remove_entry,
+    repair_text,
+    to_json_values,
+)
 
 _ROLE = "user"
 
@@ -43,7 +49,7 @@ class MnemologMemoryService(BaseMemoryService):
         token: str | None = None,
         agent: str | None = None,
     ) -> None:
-        """`agent` is the agent that keeps the memories; its default is the app's name.
+        """`agent` keeps the memories; its default is the app's name.
 
         `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
@@ -54,14 +60,16 @@ class MnemologMemoryService(BaseMemoryService):
 
     async def add_session_to_memory(self, session: Session) -> None:
         """Store the new events of a session. Erase those that a rewind has taken back."""
-        live = _live(session.events)
+        live = _drop_rewound(session.events)
         await self.add_events_to_memory(
             app_name=session.app_name, user_id=session.user_id, events=live, session_id=session.id
         )
         kept = {event.id for event in live}
         for event in session.events:
-            if event.id not in kept and _text(event.content).strip():
-                await self._take_back(session, event)
+            if event.id not in kept and _extract_text(event.content).strip():
+                await self.delete_memory(
+                    app_name=session.app_name, user_id=session.user_id, memory_id=f"{session.id}/{event.id}"
+                )
 
     async def add_events_to_memory(
         self,
@@ -73,11 +81,10 @@ class MnemologMemoryService(BaseMemoryService):
         custom_metadata: Mapping[str, object] | None = None,
     ) -> None:
         """Store the texts of events, each once."""
-        whose = {"user": user_id, "agent": self._agent or app_name}
-        known = {**(custom_metadata or {}), **({"session": session_id} if session_id else {})}
-        texts = [(event, _text(event.content)) for event in events if not event.partial]
-        await asyncio.gather(
-            *(self._keep(event, text, whose, known, session_id or "") for event, text in texts if text.strip())
+        shared = to_json_values(custom_metadata or {}) | _drop_empty(session=session_id)
+        await map_concurrently(
+            lambda event: self._add_event(event, user_id, self._agent or app_name, shared, session_id or ""),
+            [event for event in events if not event.partial and _extract_text(event.content).strip()],
         )
 
     async def add_memory(
@@ -88,16 +95,23 @@ class MnemologMemoryService(BaseMemoryService):
         memories: Sequence[MemoryEntry],
         custom_metadata: Mapping[str, object] | None = None,
     ) -> None:
-        """Store memories. If `id` names a memory of this user, replace it."""
+        """Store memories. An `id` names one of this person to replace, or becomes the key of a new one."""
         agent = self._agent or app_name
         for one in memories:
-            metadata = {**(custom_metadata or {}), **one.custom_metadata, **_said(one.author, one.content.role)}
-            if one.id is not None:
-                await self._check(one.id, user_id, agent)
-                await self._memory.update(one.id, text=_text(one.content), metadata=metadata)
+            existing = await self._find(user_id, agent, one.id)
+            key = None if existing and existing.id == one.id else one.id or None
+            metadata = to_json_values({**(custom_metadata or {}), **one.custom_metadata})
+            metadata |= _drop_empty(author=one.author, role=one.content.role, timestamp=one.timestamp, memory_id=key)
+            if existing:
+                await self._memory.update(existing.id, text=_extract_text(one.content), metadata=metadata)
             else:
                 await self._memory.add(
-                    _text(one.content), user=user_id, agent=agent, metadata=metadata, created=one.timestamp
+                    _extract_text(one.content),
+                    user=user_id,
+                    agent=agent,
+                    key=key,
+                    metadata=metadata,
+                    created=_parse_past_time(one.timestamp),
                 )
 
     async def search_memory(self, *, app_name: str, user_id: str, query: str) -> SearchMemoryResponse:
@@ -105,53 +119,50 @@ class MnemologMemoryService(BaseMemoryService):
         if not query.strip():
             return SearchMemoryResponse()
         hits = await self._memory.search(query[:LONGEST_QUERY], user=user_id, agent=self._agent or app_name)
-        return SearchMemoryResponse(memories=[_entry(hit) for hit in hits])
+        return SearchMemoryResponse(memories=[_to_memory_entry(hit) for hit in hits])
 
     async def delete_memory(self, *, app_name: str, user_id: str, memory_id: str | None = None) -> None:
         """Erase a memory of this user, if there is one with this id."""
-        if not memory_id:
-            return
-        with suppress(NotFound):
-            await self._check(memory_id, user_id, self._agent or app_name)
-            await self._memory.delete(memory_id)
+        if entry := await self._find(user_id, self._agent or app_name, memory_id):
+            await remove_entry(self._memory, entry)
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
         if self._own:
             await self._memory.close()
 
-    async def _keep(
-        self, event: Event, text: str, whose: Mapping[str, str], known: Mapping[str, Any], session: str
-    ) -> None:
+    async def _add_event(self, event: Event, user: str, agent: str, shared: dict[str, Any], session: str) -> None:
         """Store the text of an event, unless it is stored already.
 
         The memory's key prevents duplicates. The request's key prevents, for a day, that a deleted memory comes back
         when its session is added again.
         """
         key = f"{session}/{event.id}"
-        once = uuid.uuid5(uuid.NAMESPACE_URL, "\n".join(["google-adk", whose["user"], whose["agent"], key]))
-        metadata = {**known, **_said(event.author, event.content.role if event.content else None)}
-        created = datetime.fromtimestamp(event.timestamp, UTC).isoformat()
-        request = requests.add(text, metadata, **whose, key=key, expected=0, created=created)
+        once = uuid.uuid5(uuid.NAMESPACE_URL, f"google-adk\n{user}\n{agent}\n{key}")
         try:
-            await self._memory._ask(replace(request, key=str(once)))  # noqa: SLF001
+            await self._memory.add(
+                _extract_text(event.content),
+                user=user,
+                agent=agent,
+                key=key,
+                metadata=shared | _drop_empty(author=event.author, role=event.content.role if event.content else None),
+                expected=0,
+                created=datetime.fromtimestamp(event.timestamp, UTC).isoformat(),
+                idempotency_key=str(once),
+            )
         except (Conflict, NotFound):
             return  # it exists already, or has been deleted
+        except Invalid as error:
+            if "Idempotency-Key" not in str(error):  # else it was added before, with other metadata
+                raise
 
-    async def _take_back(self, session: Session, event: Event) -> None:
-        agent, key = self._agent or session.app_name, f"{session.id}/{event.id}"
-        for found in await self._memory.list(user=session.user_id, agent=agent, key=key):
-            with suppress(NotFound):  # deleted by somebody else
-                await self._memory.delete(found.id)
-
-    async def _check(self, identifier: str, user: str, agent: str) -> None:
-        found = await self._memory.get(identifier)
-        if (found.user, found.agent) != (user, agent):
-            message = f"{user} has no memory with the id {identifier}"
-            raise NotFound(message)
+    async def _find(self, user: str, agent: str, name: str | None) -> Entry | None:
+        if not name:
+            return None
+        return await find_by_id(self._memory, user, agent, name) or await find_by_key(self._memory, user, agent, name)
 
 
-def _live(events: Sequence[Event]) -> list[Event]:
+def _drop_rewound(events: Sequence[Event]) -> list[Event]:
     """Return the events that no rewind has taken back. A rewind can itself be taken back by a later one."""
     first: dict[str, int] = {}
     for number, event in enumerate(events):
@@ -167,22 +178,32 @@ def _live(events: Sequence[Event]) -> list[Event]:
     return live[::-1]
 
 
-def _text(content: types.Content | None) -> str:
+def _extract_text(content: types.Content | None) -> str:
     """Return the text of a content, without thoughts and calls of tools."""
     parts = (content.parts if content else None) or []
-    return "\n".join(part.text for part in parts if part.text and not part.thought)
+    return repair_text("\n".join(part.text for part in parts if part.text and not part.thought))
 
 
-def _said(author: str | None, role: str | None) -> dict[str, str]:
-    return {name: value for name, value in (("author", author), ("role", role)) if value}
+def _drop_empty(**fields: str | None) -> dict[str, str]:
+    return {name: value for name, value in fields.items() if value}
 
 
-def _entry(hit: Hit) -> MemoryEntry:
-    content = types.Content(role=hit.metadata.get("role", _ROLE), parts=[types.Part(text=hit.text)])
+def _parse_past_time(timestamp: str | None) -> str | None:
+    """Return a time that a memory can have been created at, or None: ADK allows any text."""
+    with suppress(ValueError, OverflowError):
+        time = datetime.fromisoformat(timestamp or "")
+        time = time if time.tzinfo else time.replace(tzinfo=UTC)
+        if 0 <= time.timestamp() <= datetime.now(UTC).timestamp():
+            return time.isoformat()
+    return None
+
+
+def _to_memory_entry(hit: Hit) -> MemoryEntry:
+    texts = {name: value for name, value in hit.metadata.items() if isinstance(value, str)}  # others write, too
     return MemoryEntry(
-        id=hit.id,
-        content=content,
-        author=hit.metadata.get("author"),
-        timestamp=hit.created.isoformat(),
+        id=hit.key if hit.key and texts.get("memory_id") == hit.key else hit.id,
+        content=types.Content(role=texts.get("role", _ROLE), parts=[types.Part(text=hit.text)]),
+        author=texts.get("author"),
+        timestamp=texts.get("timestamp", hit.created.isoformat()),
         custom_metadata=hit.metadata,
     )

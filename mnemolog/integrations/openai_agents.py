@@ -7,7 +7,7 @@
     result = await Runner.run(agent, "Where is my order?", session=session)
 
 1. An item is returned exactly as it was given, including unknown fields.
-2. The items of one call are stored together or not at all, and only once, even if a response was lost.
+2. The items of one call are stored once, even if a response was lost. If some are refused, the others are taken back.
 3. A session is a normal conversation: `Memory.conversation` shows its texts, and `Memory.forget` erases it.
 """
 
@@ -15,22 +15,21 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 from agents.memory.session import await_session_mutation
 from agents.memory.session_settings import SessionSettings, coerce_session_settings, resolve_session_limit
 
-from mnemolog.client import AsyncMemory, Invalid, NotFound
-from mnemolog.client.requests import MOST_AT_ONCE, PAGE, ClientRequest
+from mnemolog.client import AsyncMemory, Message, MnemologError, NotFound
+from mnemolog.client.requests import MOST_AT_ONCE, PAGE
+from mnemolog.integrations._shared import NotJson, fit_text, measure_json, repair_text
 
 Item = dict[str, Any]
 _ROLES = {"user": "user", "assistant": "assistant", "system": "system", "developer": "system"}
-_SHOWN = 10_000
-
-
-class _NotJson(Invalid, TypeError):
-    """An item that JSON does not support. The SDK's own sessions raise TypeError."""
+_FORMAT = "openai-agents"
+_REQUEST_BYTES = 3 << 20
 
 
 class MnemologSession:
@@ -60,77 +59,102 @@ class MnemologSession:
     async def get_items(self, limit: int | None = None) -> list[Any]:
         """Return the last `limit` items, oldest first. Without a limit here or in the settings, return all."""
         wanted = resolve_session_limit(limit, self.session_settings)
-        if wanted is not None and wanted <= 0:
+        if wanted == 0:
             return []
-        messages = await self._talk.messages(last=wanted if wanted is not None and wanted <= PAGE else None)
-        return [_item(message.text, message.metadata) for message in messages[-wanted if wanted else 0 :]]
+        last = max(wanted or 0, 0)  # as in the SDK, a negative limit is none
+        messages = await self._talk.messages(last=last if 0 < last <= PAGE else None)
+        return [_to_item(message) for message in messages[-last:]]
 
     async def add_items(self, items: list[Any]) -> None:
-        """Add items, all or none. Raises Invalid for more than 200, or for values that JSON does not support."""
-        if len(items) > MOST_AT_ONCE:
-            message = f"{len(items)} items cannot be added as one: {MOST_AT_ONCE} are the most"
-            raise Invalid(message)
-        if items:
-            await await_session_mutation(self._talk.add_many([_message(item) for item in items]))
+        """Add any number of items. Raises Invalid for one above 1 MiB, or with values that JSON does not support."""
+        await await_session_mutation(self._add([_to_message(item) for item in items]))
 
     async def pop_item(self) -> Any | None:
         """Remove the last item and return it; None if there is none."""
-        return await await_session_mutation(self._popped())
+        return await await_session_mutation(self._pop())
 
     async def clear_session(self) -> None:
         """Erase all items. The session can still be used afterwards."""
-        await await_session_mutation(self._cleared())
+        await await_session_mutation(self._clear())
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
         if self._own:
             await self._memory.close()
 
-    async def _popped(self) -> Any | None:
+    async def _add(self, messages: list[Item]) -> None:
+        added: list[Message] = []
+        try:
+            for batch in _split_batches(messages):
+                added += await self._talk.add_many(batch)
+        except MnemologError:
+            for message in reversed(added):
+                with suppress(NotFound):
+                    await self._talk.delete_message(message.id)
+            raise
+
+    async def _pop(self) -> Any | None:
         while last := await self._talk.messages(last=1):
-            gone: ClientRequest[None] = ClientRequest("DELETE", f"/v1/messages({last[0].id})", lambda _: None)
-            try:
-                await self._memory._ask(gone)  # noqa: SLF001 -- a conversation has no method for it
-            except NotFound:
-                continue  # deleted by somebody else
-            return _item(last[0].text, last[0].metadata)
+            with suppress(NotFound):  # somebody else has taken it
+                await self._talk.delete_message(last[0].id)
+                return _to_item(last[0])
         return None
 
-    async def _cleared(self) -> None:
-        try:
+    async def _clear(self) -> None:
+        with suppress(NotFound):
             await self._talk.delete()
-        except NotFound:
-            return
 
 
-def _message(item: Item) -> Item:
+def _split_batches(messages: list[Item]) -> Iterator[list[Item]]:
+    """Yield as many messages at a time as one request stores together."""
+    batch: list[Item] = []
+    room = _REQUEST_BYTES
+    for message in messages:
+        size = measure_json(message)
+        if batch and (size > room or len(batch) == MOST_AT_ONCE):
+            yield batch
+            batch, room = [], _REQUEST_BYTES
+        batch.append(message)
+        room -= size
+    if batch:
+        yield batch
+
+
+def _to_message(item: Item) -> Item:
     """Return an item as a message, with a readable text, and the exact item as JSON in the metadata."""
     try:
-        exact = _exact(item)
+        exact = json.dumps(item, allow_nan=False, ensure_ascii=False)
     except (TypeError, ValueError) as error:
-        message = f"only what JSON can say can be kept: {error}"
-        raise _NotJson(message) from None
+        raise NotJson(error) from None
+    if repair_text(exact) != exact:  # only an escape can say half a character
+        exact = json.dumps(item)
     role = _ROLES.get(str(item.get("role")), "tool" if str(item.get("type")).endswith("_output") else "assistant")
-    text = (_text(item.get("content")) or exact)[:_SHOWN].encode("utf-8", "replace").decode()
-    return {"role": role, "text": text, "metadata": {"item": exact}}
+    return {"role": role, "text": fit_text(_describe(item), exact), "metadata": {"item": exact, "format": _FORMAT}}
 
 
-def _exact(item: Item) -> str:
-    exact = json.dumps(item, allow_nan=False, ensure_ascii=False)
-    try:
-        exact.encode()
-    except UnicodeEncodeError:  # half a character, as in a text that was cut: only an escape can say it
-        return json.dumps(item)
-    return exact
+def _describe(item: Item) -> str:
+    """Return what an item says, without ids, images and encrypted reasoning, which would only disturb searches."""
+    for field in ("content", "output", "summary"):
+        if text := _join_texts(item.get(field)) or _join_texts(item.get(field), "refusal"):
+            return text
+    return f"{item['name']}({item.get('arguments', '')})" if "name" in item else f"[{item.get('type', 'message')}]"
 
 
-def _text(content: object) -> str:
+def _join_texts(content: object, field: str = "text") -> str:
     if isinstance(content, str):
         return content
     parts = content if isinstance(content, list) else []
-    return "\n".join(str(part["text"]) for part in parts if isinstance(part, dict) and part.get("text"))
+    return "\n".join(str(part[field]) for part in parts if isinstance(part, dict) and part.get(field))
 
 
-def _item(text: str, metadata: Mapping[str, Any]) -> Any:
-    """Return an item as it was given. A message from elsewhere is returned as one of the user."""
-    return json.loads(metadata["item"]) if "item" in metadata else {"role": "user", "content": text}
+def _to_item(message: Message) -> Any:
+    """Return an item as it was given, or another writer's message with its role."""
+    exact = message.metadata.get("item")
+    with suppress(ValueError, RecursionError):
+        if isinstance(exact, str) and isinstance(item := json.loads(exact), dict):
+            # Earlier releases set no format. Their messages are known by how the text was made.
+            earlier_text = repair_text((_join_texts(item.get("content")) or exact)[:10_000])
+            if message.metadata.get("format") == _FORMAT or message.text == earlier_text:
+                return item
+    # The API takes a tool's output only together with its call.
+    return {"role": "assistant" if message.role == "tool" else message.role, "content": message.text}

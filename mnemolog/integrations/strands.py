@@ -14,16 +14,19 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 from typing import Any
 
 from strands import tool
 from strands.memory.types import MemoryEntry, MemoryStore, SearchOptions
 from strands.types.tools import AgentTool
 
-from mnemolog.client import AsyncMemory, Entry, Invalid, NotFound
+from mnemolog.client import AsyncMemory, Entry, Invalid
 from mnemolog.client.requests import LONGEST_QUERY
+from mnemolog.integrations._shared import MAX_HITS, find_by_id, find_by_key, remove_entry, repair_text, to_json_values
 
 _HITS = 10
+_MAX_TOOL_NAME = 64
 
 
 class MnemologMemoryStore(MemoryStore):
@@ -42,7 +45,9 @@ class MnemologMemoryStore(MemoryStore):
         writable: bool = True,
         extraction: Any = None,
     ) -> None:
-        """`user` is the user whom the memories are about. From `name` on, the arguments are those of Strands' stores.
+        """`user` is the person whom the memories are about.
+
+        The arguments from `name` to `extraction` are those of Strands' stores.
 
         `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises Invalid and the errors of `AsyncMemory`.
@@ -50,7 +55,7 @@ class MnemologMemoryStore(MemoryStore):
         if not name.strip():
             message = "name must not be empty"
             raise Invalid(message)
-        _check(max_search_results)
+        _check_limit(max_search_results)
         self.name, self.description, self.max_search_results = name, description, max_search_results
         self.writable, self.extraction = writable, extraction
         self._own = not isinstance(memory, AsyncMemory)
@@ -60,27 +65,36 @@ class MnemologMemoryStore(MemoryStore):
     async def search(self, query: str, options: SearchOptions | None = None) -> list[MemoryEntry]:
         """Search memories, best first. Their metadata contains id and score. Raises Invalid."""
         limit = (options or {}).get("max_search_results")
-        _check(limit)
+        _check_limit(limit)
         if not query.strip():
             return []
-        limit = limit or self.max_search_results or _HITS
+        limit = min(limit or self.max_search_results or _HITS, MAX_HITS)  # a model chooses it
         hits = await self._memory.search(query[:LONGEST_QUERY], user=self._user, agent=self._agent, limit=limit)
         return [MemoryEntry(hit.text, metadata={**hit.metadata, "id": hit.id, "score": hit.score}) for hit in hits]
 
     async def add(self, content: str, metadata: dict[str, Any] | None = None) -> Entry:
-        """Store a text. If it exists already, replace its metadata. Raises Invalid."""
+        """Store a text. If it exists already, only given metadata is replaced: a correction stays. Raises Invalid."""
         if not self.writable:
             message = f"{self.name}: this store is not writable"
             raise Invalid(message)
         if not content.strip():
             message = "content must not be empty"
             raise Invalid(message)
-        key = f"strands/{hashlib.sha256(content.encode()).hexdigest()}"
+        content, metadata = repair_text(content), metadata and to_json_values(metadata)
+        for spelling in dict.fromkeys([content, content.strip()]):  # earlier releases did not strip
+            key = f"strands/{hashlib.sha256(spelling.encode()).hexdigest()}"
+            if entry := await find_by_key(self._memory, self._user, self._agent, key):
+                return (
+                    entry
+                    if metadata in (None, entry.metadata)
+                    else await self._memory.update(entry.id, metadata=metadata)
+                )
         return await self._memory.add(content, user=self._user, agent=self._agent, key=key, metadata=metadata)
 
     def get_tools(self) -> list[AgentTool]:
         """Return the tool that erases memories, if the agent may write."""
-        return [tool(name=f"delete_from_{self.name}")(self._delete)] if self.writable else []
+        decorate = tool(name=_name_tool(self.name))
+        return [decorate(self._delete)] if self.writable else []
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
@@ -93,17 +107,21 @@ class MnemologMemoryStore(MemoryStore):
         Args:
             memory_id: The `id` in the metadata of what a search has found.
         """
-        try:
-            found = await self._memory.get(memory_id)
-            if (found.user, found.agent) == (self._user, self._agent):
-                await self._memory.delete(memory_id)
-                return "It is erased."
-        except NotFound:
-            pass
-        return "There is no memory with this id: search again."
+        entry = await find_by_id(self._memory, self._user, self._agent, memory_id)
+        if entry is None:
+            return "There is no memory with this id: search again."
+        await remove_entry(self._memory, entry)
+        return "It is erased."
 
 
-def _check(limit: int | None) -> None:
+def _name_tool(store: str) -> str:
+    """Return a name that models accept. If the store's had to be changed, a hash keeps it apart from others."""
+    name = f"delete_from_{store}"
+    valid = re.sub(r"[^A-Za-z0-9_-]+", "_", name)[:_MAX_TOOL_NAME]
+    return name if valid == name else f"{valid[: _MAX_TOOL_NAME - 7]}_{hashlib.sha256(name.encode()).hexdigest()[:6]}"
+
+
+def _check_limit(limit: int | None) -> None:
     if limit is not None and limit < 1:
         message = f"max_search_results must be at least 1, not {limit}"
         raise Invalid(message)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,9 +11,11 @@ import pytest
 pytest.importorskip("anthropic.lib.tools", reason="pip install 'mnemolog[anthropic]'")
 
 from anthropic.lib.tools import ToolError
+from anthropic.tools.memory import BetaLocalFilesystemMemoryTool
 
 from mnemolog.client import Memory
 from mnemolog.integrations.anthropic import MnemologMemoryTool
+from tests.unit.integrations.lossy import losing_answers
 
 pytestmark = pytest.mark.unit
 TEA = "/memories/ann/tea.md"
@@ -105,3 +108,59 @@ def test_a_change_of_what_has_changed_is_refused(
         with pytest.raises(ToolError, match="meanwhile"):
             tool.call({"command": "insert", "path": TEA, "insert_line": 0, "insert_text": "x"})
         assert [one.text for one in memory.list(user="ann")] == ["Ann likes coffee."]
+
+
+def test_random_commands_agree_with_the_sdks_own_tool(tool, tmp_path):
+    rng, theirs = random.Random(2), BetaLocalFilesystemMemoryTool(str(tmp_path / "files"))
+    paths = ["/memories/a.md", "/memories/d/b.md", "/memories/d/e/ü c.md"]
+    texts = ["", " ", "aaa", "one\ntwo\n", "one\r\ntwo", "\n\n", "(an empty file)", "x\u2028y\n\n"]
+
+    def run(which, command):
+        try:
+            answer = which.call(command)
+        except ToolError:
+            return "refused"
+        return "edited" if command["command"] == "str_replace" else answer
+
+    with losing_answers(tmp_path / "data") as lossy:
+        ours = MnemologMemoryTool(lossy, user="bob")
+        for _ in range(120):
+            path, text = rng.choice(paths), rng.choice(texts)
+            command = rng.choice(
+                [
+                    *[{"command": "create", "path": path, "file_text": text}] * 2,
+                    {"command": "insert", "path": path, "insert_line": rng.randrange(3), "insert_text": text},
+                    {"command": "str_replace", "path": path, "old_str": rng.choice(["aa", "e", ""]), "new_str": text},
+                    {"command": "view", "path": path, "view_range": rng.choice([[2, -1], [0, 1], [1], [5, 9]])},
+                    {"command": "rename", "old_path": path, "new_path": rng.choice(paths)},
+                    {"command": "delete", "path": path},
+                ]
+            )
+            for one in (command, {"command": "view", "path": path}):
+                assert run(ours, one) == run(theirs, one), command
+
+
+def test_a_file_that_changed_since_it_was_viewed_must_be_viewed_again(tool, tmp_path):
+    edits = [
+        {"command": "insert", "path": TEA, "insert_line": 1, "insert_text": "x"},
+        {"command": "str_replace", "path": TEA, "old_str": "Nuts", "new_str": "x"},
+        {"command": "delete", "path": TEA},
+    ]
+    with Memory(tmp_path / "data") as memory:
+        entry = memory.add("Nuts.", user="ann", key=TEA, metadata={"empty": True, "checked": True})
+        for edit in edits:
+            with pytest.raises(ToolError, match="view it"):
+                tool.call(edit)
+        tool.call({"command": "view", "path": TEA})
+        tool.call(edits[0])
+        entry = memory.get(entry.id)
+        assert (entry.text, entry.metadata) == ("Nuts.\nx\n", {"checked": True})
+
+
+def test_a_long_view_is_cut_and_says_how_to_go_on(tool):
+    log = {"path": "/memories/log.md"}
+    tool.call({"command": "create", **log, "file_text": "\n".join(map(str, range(1, 5_001)))})
+    view = tool.call({"command": "view", **log})
+    assert len(view) < 16_200
+    assert "5000 lines; use view_range" in view
+    assert tool.call({"command": "view", **log, "view_range": [4_990, -1]}).endswith("5000\t5000")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,12 +12,14 @@ import pytest
 pytest.importorskip("google.adk.memory", reason="pip install 'mnemolog[google-adk]'")
 
 from google.adk.events import Event, EventActions
+from google.adk.memory import InMemoryMemoryService
 from google.adk.memory.memory_entry import MemoryEntry
 from google.adk.sessions import Session
 from google.genai import types
 
-from mnemolog.client import Memory, NotFound
+from mnemolog.client import Memory
 from mnemolog.integrations.google_adk import MnemologMemoryService
+from tests.unit.integrations.lossy import losing_answers
 
 pytestmark = pytest.mark.unit
 ANN = {"app_name": "planner", "user_id": "ann"}
@@ -84,8 +87,8 @@ def test_memories_are_added_replaced_and_deleted_by_their_user_alone(service: Mn
     for other in ({**ANN, "user_id": "bob"}, {**ANN, "app_name": "coder"}):
         assert asyncio.run(service.search_memory(query="tea", **other)).memories == []
         asyncio.run(service.delete_memory(memory_id=found.id, **other))
-        with pytest.raises(NotFound):
-            asyncio.run(service.add_memory(memories=[found], **other))
+        asyncio.run(service.add_memory(memories=[MemoryEntry(id=found.id, content=said("No tea.").content)], **other))
+        assert texts(service, "tea") == ["Ann likes tea."]
     found.content.parts = [types.Part(text="Ann likes green tea.")]
     asyncio.run(service.add_memory(memories=[found], **ANN))
     assert texts(service, "tea") == ["Ann likes green tea."]
@@ -108,3 +111,40 @@ def test_what_a_rewind_takes_back_is_erased(service: MnemologMemoryService) -> N
     assert "more tea" in texts(service, "tea")
     assert "tea again" not in texts(service, "tea")
     asyncio.run(service.delete_memory(**ANN))
+
+
+def test_random_additions_agree_with_adks_own_service(service, tmp_path):
+    rng = random.Random(3)
+    sessions = [Session(id="s", app_name=app, user_id=user) for app in "ab" for user in ("ann", "bob")]
+
+    async def compare(*services):
+        for step in range(32):
+            session, whole, results = sessions[step % 4], rng.random() < 0.5, []
+            session.events.append(said(f"tea {step}", rng.choice(["user", "planner"])))
+            owner = {"app_name": session.app_name, "user_id": session.user_id}
+            for one in services:
+                if whole:
+                    await one.add_session_to_memory(session)
+                else:
+                    await one.add_events_to_memory(
+                        **owner, events=session.events[-2:], session_id="s", custom_metadata={"turn": step}
+                    )
+                found = (await one.search_memory(**owner, query="tea")).memories
+                results.append(sorted((hit.content.parts[0].text, hit.content.role, hit.author) for hit in found))
+            assert results[0] == results[1] != []
+
+    with losing_answers(tmp_path / "data") as lossy:
+        asyncio.run(compare(MnemologMemoryService(lossy), InMemoryMemoryService()))
+
+
+def test_an_entry_keeps_the_callers_id_and_time(service):
+    for time in ("May 2026", "2020-01-02T03:04:05", "2999-01-01"):
+        for text in ("Eats meat.", "No meat."):
+            entry = MemoryEntry(
+                id="diet", timestamp=time, content=said(text).content, custom_metadata={"author": ["A"]}
+            )
+            asyncio.run(service.add_memory(memories=[entry], **ANN))
+        [found] = asyncio.run(service.search_memory(query="meat", **ANN)).memories
+        assert (found.id, found.timestamp, found.content, found.author) == ("diet", time, entry.content, None)
+        asyncio.run(service.delete_memory(memory_id="diet", **ANN))
+        assert texts(service, "meat") == []

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import random
+import uuid
 from collections.abc import Iterator
+from datetime import date
 from pathlib import Path
 
 import pytest
@@ -11,12 +14,15 @@ import pytest
 pytest.importorskip("langgraph.store.base", reason="pip install 'mnemolog[langgraph]'")
 
 from langgraph.store.base import GetOp, PutOp
+from langgraph.store.memory import InMemoryStore
 
-from mnemolog.client import Memory
+from mnemolog.client import AsyncMemory, Invalid, Memory, Unavailable
 from mnemolog.integrations.langgraph import MnemologStore
+from tests.unit.integrations.lossy import losing_answers
 
 pytestmark = pytest.mark.unit
 ANN, BOB = ("memories", "ann"), ("memories", "bob")
+PERSON = ("memories", "{user}")
 
 
 @pytest.fixture
@@ -129,3 +135,154 @@ def test_what_another_agent_has_written_can_be_shared(tmp_path: Path, monkeypatc
             store.delete(("ann",), key)
         assert memory.list() == []
         asyncio.run(store.close())
+
+
+@pytest.fixture
+def memory(store, tmp_path):
+    with Memory(tmp_path / "data") as opened:
+        yield opened
+
+
+@pytest.fixture
+def personal(store, tmp_path):
+    opened = MnemologStore(tmp_path / "data", user_from=PERSON)
+    yield opened
+    asyncio.run(opened.close())
+
+
+NAMESPACES = [ANN, BOB, (*ANN, "work"), ("memories",), ("ann",), ("ann", "x"), ("docs", "a b/ü"), ("memories", "anna")]
+FIELDS = [
+    None,
+    True,
+    0,
+    1,
+    1.0,
+    "1",
+    "a",
+    "",
+    [],
+    ["a"],
+    ["a", "b"],
+    [1],
+    [{"a": 1}],
+    {},
+    {"a": 1},
+    {"a": [1], "gt": 2},
+]
+
+
+def as_rows(items):
+    return sorted((item.namespace, item.key, repr(item.value)) for item in items if item)
+
+
+@pytest.mark.parametrize("user_from", [PERSON, pytest.param([PERSON, ("{user}",)], marks=pytest.mark.slow)])
+def test_random_operations_agree_with_langgraphs_own_store(store, tmp_path, user_from):
+    """The first third is written without `user_from`, and migrated after the second."""
+    rng, theirs = random.Random(len(str(user_from))), InMemoryStore()
+    with losing_answers(tmp_path / "data") as lossy:
+        for step in range(90):
+            ours = MnemologStore(lossy, user_from=user_from if step >= 30 else ())
+            if step == 60:
+                ours.migrate()
+            namespace, key = rng.choice(NAMESPACES), rng.choice(["a", "..b", str(uuid.UUID(int=1))])
+            value = {"n": rng.choice([0, 2.5, "3", True]), rng.choice("xy"): rng.choice(FIELDS)}
+            write = PutOp(namespace, key, value if rng.random() < 0.8 else None)
+            ours.batch([write])
+            theirs.batch([write])
+            assert as_rows([ours.get(namespace, key)]) == as_rows([theirs.get(namespace, key)])
+            field, prefix = rng.choice(FIELDS), namespace[: rng.randrange(4)]
+            wanted = rng.choice([None, {"x": field}, {"x": {"$ne": field}}, {"x": {"$eq": field}}, {"n": {"$gte": 1}}])
+            search = {"filter": wanted, "limit": 50, "query": "n" if step % 5 == 0 else None}
+            assert as_rows(ours.search(prefix, **search)) == as_rows(theirs.search(prefix, **search)), search
+            if step % 5 == 0:  # their own list keeps emptied namespaces
+                held = {item.namespace[:2] for item in theirs.search(prefix, limit=50)}
+                assert ours.list_namespaces(prefix=prefix, max_depth=2) == sorted(held)
+
+
+def test_large_values_and_times_are_kept(store, memory):
+    large = {"content": "é" * 450_000}
+    store.put(ANN, "large", large)
+    with pytest.raises(Invalid, match="1 MiB"):
+        store.put(ANN, "large", {"content": "x" * 1_100_000})
+    assert store.get(ANN, "large").value == large
+    (entry,) = memory.list()
+    memory.update(entry.id, text=f"Title {entry.text}")
+    assert store.get(ANN, "large").value == {"content": f"Title {large['content']}"}
+    store.put(ANN, "day", {"at": date(2026, 1, 2), "id": uuid.UUID(int=1)})
+    (item,) = store.search(ANN, filter={"at": date(2026, 1, 2)})
+    assert item.value == {"at": "2026-01-02", "id": str(uuid.UUID(int=1))}
+
+
+def test_a_corrected_text_goes_back_to_its_field(store, memory):
+    for value, index, text, expected in [
+        ({"fact": "ill"}, None, "well", {"fact": "well"}),
+        ({"a": {"b": "ill"}, "n": 1}, ["a.b"], "well", {"a": {"b": "well"}, "n": 1}),
+        ({"a": "Bob", "b": "ill"}, ["a", "b"], "Bob\nwell", {"a": "Bob", "b": "well"}),
+        ({"a": "ill", "n": 1}, None, '{"a": "well", "n": 2}', {"a": "well", "n": 2}),
+        ({"kind": "M", "content": {"content": "ill"}}, None, "well", {"kind": "M", "content": {"content": "well"}}),
+        ({"a": "ill", "n": 1}, False, "well", {"text": "well"}),
+    ]:
+        store.put(BOB, "health", value, index=index)
+        memory.update(memory.list()[0].id, text=text)
+        assert store.get(BOB, "health").value == expected
+    assert len(store.search(BOB, filter={"text": "well"})) == 1
+
+
+def test_items_of_earlier_releases_are_read_and_moved_with_their_corrections(personal, memory):
+    for key in ("kept", "corrected"):
+        for text in ("first", "second"):  # as put(…, index=["text"]) stored them
+            metadata = {"value": {"text": text, "n": 1}, "hidden": False}
+            entry = memory.add(text, user="memories.ann", agent="langgraph", key=key, metadata=metadata)
+    memory.update(entry.id, text="third")
+    for left in (2, 0):
+        assert {item.key: item.value for item in personal.search(ANN)} == {
+            "kept": {"text": "second", "n": 1},
+            "corrected": {"text": "third", "n": 1},
+        }
+        assert personal.migrate() == left
+    assert personal.get(ANN, "corrected").created_at == entry.created
+
+
+def test_an_interrupted_migration_loses_and_doubles_nothing(store, personal, memory, monkeypatch):
+    async def fail(*_):
+        raise Unavailable
+
+    store.put(ANN, "k", {"n": 1})
+    with monkeypatch.context() as patch:
+        patch.setattr(AsyncMemory, "delete", fail)
+        with pytest.raises(Unavailable):
+            personal.migrate()
+    assert [item.value for item in personal.search(ANN)] == [{"n": 1}]
+    personal.migrate()
+    assert [entry.user for entry in memory.list()] == ["ann"]
+
+
+def test_forgetting_a_person_reaches_all_their_namespaces(personal, memory):
+    for namespace in (ANN, (*ANN, "work"), BOB, ("memories", "cy@example%2Eorg"), ("docs", "ann")):
+        personal.put(namespace, "k", {"n": 1})
+    memory.forget(user="ann")
+    memory.forget(user="cy@example.org")
+    assert personal.list_namespaces() == [("docs", "ann"), BOB]
+    with pytest.raises(Invalid, match="user_from"):
+        MnemologStore(user_from=("memories", "{user_id}"))
+
+
+def test_a_put_replaces_a_memory_without_a_key(store, memory):
+    entry = memory.add("tea", user="ann", agent="langgraph", metadata={"value": {"price": 3}})
+    assert store.get(("ann",), entry.id).value == {"text": "tea"}
+    store.put(("ann",), entry.id, {"text": "coffee"})
+    assert [(one.id, one.text) for one in memory.list()] == [(entry.id, "coffee")]
+
+
+def test_ranking_does_not_depend_on_namespaces(store):
+    for number, text in enumerate(["green tea", "hot green tea", "tea with milk and sugar", "a red car"]):
+        store.put(("together",), text, {"text": text})
+        store.put(("apart", str(number // 3)), text, {"text": text})
+    together, apart = (store.search((name,), query="green tea") for name in ("together", "apart"))
+    assert [(item.key, item.score) for item in apart] == [(item.key, pytest.approx(item.score)) for item in together]
+
+
+def test_pages_of_a_query_go_past_the_limit_of_one_search(store):
+    store.batch([PutOp(ANN, str(n), {"text": f"tea {n}"}) for n in range(110)])
+    pages = [store.search(ANN, query="tea", limit=100, offset=offset) for offset in (0, 100)]
+    assert sorted(int(item.key) for page in pages for item in page) == list(range(110))

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import random
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -11,8 +13,11 @@ import pytest
 
 pytest.importorskip("agents", reason="pip install 'mnemolog[openai-agents]'")
 
+from agents import SQLiteSession
+
 from mnemolog.client import Invalid, Memory
 from mnemolog.integrations.openai_agents import MnemologSession
+from tests.unit.integrations.lossy import losing_answers
 
 pytestmark = pytest.mark.unit
 ITEMS: list[Any] = [
@@ -47,7 +52,12 @@ def test_items_come_back_exactly_as_they_were_given(session: MnemologSession, tm
     with Memory(tmp_path / "data") as memory:
         messages = memory.conversation("ticket/4711", user="ann").messages()
     assert [message.role for message in messages] == ["user", "assistant", "tool", "assistant"]
-    assert messages[-1].text == "On its way."
+    assert [one.text for one in messages] == [
+        "Where is my order? ?",
+        "look({})",
+        "[function_call_output]",
+        "On its way.",
+    ]
 
 
 def test_what_tools_say_is_readable_in_every_language(session: MnemologSession, tmp_path: Path) -> None:
@@ -72,9 +82,46 @@ def test_what_is_taken_back_is_the_newest(session: MnemologSession) -> None:
     assert asyncio.run(session.get_items()) == ITEMS[:1]
 
 
-@pytest.mark.parametrize("wrong", [[*ITEMS, {"content": object()}], [*ITEMS, {"content": float("nan")}], ITEMS * 51])
+@pytest.mark.parametrize(
+    "wrong",
+    [[*ITEMS, {"content": object()}], [*ITEMS, {"content": float("nan")}], [*ITEMS * 51, {"content": "x" * (1 << 20)}]],
+)
 def test_items_are_added_all_or_not_at_all(session: MnemologSession, wrong: list[Any]) -> None:
-    """One that cannot be kept, or too many to be kept as one: nothing is."""
+    """Also if the one that cannot be kept is in a later request."""
     with pytest.raises(TypeError if len(wrong) <= 200 else Invalid):  # as the SDK's own sessions
         asyncio.run(session.add_items(wrong))
     assert asyncio.run(session.get_items()) == []
+
+
+def test_random_operations_agree_with_the_sdks_own_session(session, tmp_path):
+    rng = random.Random(1)
+    large = [{"role": "user", "content": letter * 900_000} for letter in "abcde"]
+    calls = [("pop_item",)] * 25 + [("clear_session",)] * 2
+    calls += [("add_items", [{**rng.choice(ITEMS), "id": f"{n}.{k}"} for k in range(n % 4)]) for n in range(30)]
+    calls += [("get_items", limit) for limit in (None, -1, 0, 1, 3, 2_000)] * 4
+    rng.shuffle(calls)
+    calls += [("add_items", ITEMS * 101), ("add_items", large), ("get_items", 7), ("get_items",)]
+
+    async def compare(ours, theirs):
+        for name, *arguments in calls:
+            same = await getattr(ours, name)(*arguments) == await getattr(theirs, name)(*arguments)
+            assert same, (name, str(arguments)[:100])
+        theirs.close()
+
+    with losing_answers(tmp_path / "data") as lossy:
+        asyncio.run(compare(MnemologSession("s", user="ann", memory=lossy), SQLiteSession("s")))
+
+
+def test_messages_of_other_writers_and_earlier_releases_keep_their_meaning(session, tmp_path):
+    call = json.dumps(ITEMS[1])
+    with Memory(tmp_path / "data") as memory:
+        memory.conversation("ticket/4711", user="ann").add_many(
+            [
+                {"role": "system", "text": "Be brief.", "metadata": {"item": "blue shoes"}},
+                {"role": "assistant", "text": "These?", "metadata": {"item": '{"type": "shoes"}'}},
+                {"role": "assistant", "text": call, "metadata": {"item": call}},
+                {"role": "assistant", "text": "On its way.", "metadata": {"item": json.dumps(ITEMS[3])}},
+            ]
+        )
+    others = [{"role": "system", "content": "Be brief."}, {"role": "assistant", "content": "These?"}]
+    assert asyncio.run(session.get_items()) == [*others, ITEMS[1], ITEMS[3]]

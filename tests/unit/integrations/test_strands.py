@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,9 +12,12 @@ import pytest
 pytest.importorskip("strands.memory.types", reason="pip install 'mnemolog[strands]'")
 
 from strands.memory import MemoryManager
+from strands.tools.tools import validate_tool_use_name
+from strands.vended_memory_stores.test_memory_store import TestMemoryStore
 
 from mnemolog.client import Memory
 from mnemolog.integrations.strands import MnemologMemoryStore
+from tests.unit.integrations.lossy import losing_answers
 
 pytestmark = pytest.mark.unit
 
@@ -75,3 +79,34 @@ def test_what_makes_no_sense_is_refused(store: MnemologMemoryStore, tmp_path: Pa
     store.writable = False
     with pytest.raises(ValueError, match="not writable"):
         asyncio.run(store.add("Ann likes coffee."))
+
+
+def test_any_name_gives_a_valid_tool_of_its_own(store):
+    names = set()
+    for store.name in ("user preferences", "user_preferences", "好み", "仕事", "x" * 100, "x" * 101):
+        names.add(name := store.get_tools()[0].tool_name)
+        validate_tool_use_name({"name": name})
+    assert len(names) == 6
+
+
+def test_random_additions_agree_with_strands_own_store(store, tmp_path):
+    async def run(one):
+        rng = random.Random(4)
+        await one.add("tea " * 100_000)
+        for _ in range(40):
+            n = rng.randrange(12)
+            await one.add(f"tea {n}" + rng.choice(["", " ", "\n"]), {"n": n} if n % 2 else None)
+        found = await one.search("tea", {"max_search_results": 200})
+        return sorted((entry.content, entry.metadata.get("n")) for entry in found)
+
+    with losing_answers(tmp_path / "data") as lossy:
+        ours, theirs = MnemologMemoryStore(lossy, user="ann"), TestMemoryStore(name="theirs", persist=False)
+        assert asyncio.run(run(ours)) == asyncio.run(run(theirs))
+
+
+def test_extracting_a_text_again_undoes_no_correction(store, tmp_path):
+    entry = asyncio.run(store.add("Ann likes tea.", {"sure": True}))
+    with Memory(tmp_path / "data") as memory:
+        corrected = memory.update(entry.id, text="Ann likes coffee.")
+        asyncio.run(store.add("Ann likes tea."))
+        assert memory.list() == [corrected]

@@ -1,0 +1,126 @@
+"""What several adapters do with a memory."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from typing import Any, TypeVar
+
+from pydantic_core import to_jsonable_python
+
+from mnemolog.client import AsyncMemory, Entry, Invalid, NotFound
+
+T = TypeVar("T")
+R = TypeVar("R")
+MAX_HITS = 100
+"""Results of one search."""
+CONCURRENCY = 32
+CUT_MARK = " […]"
+CUT_LENGTH = 2_000
+_ITEM_BYTES = 1_000_000
+"""Text and metadata together; the rest of an item's 1 MiB is for names."""
+_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+
+
+class NotJson(Invalid, TypeError):
+    """A value that JSON does not support. The frameworks' own stores raise TypeError."""
+
+    def __init__(self, cause: object) -> None:
+        super().__init__(f"only what JSON can say can be kept: {cause}")
+
+
+def to_json_values(value: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a mapping with times, UUIDs, dataclasses and models as JSON has them. Raises NotJson."""
+    try:
+        return dict(json.loads(json.dumps(dict(value), default=to_jsonable_python)))
+    except (TypeError, ValueError) as error:
+        raise NotJson(error) from None
+
+
+def measure_json(value: object) -> int:
+    """Return the bytes of a value in a request."""
+    return len(json.dumps(value, ensure_ascii=False).encode(errors="replace"))
+
+
+def repair_text(text: str) -> str:
+    """Replace halves of characters, which a text that was cut may end with, and which cannot be stored."""
+    return text.encode(errors="replace").decode()
+
+
+def fit_text(text: str, original: object) -> str:
+    """Return the searchable copy of what is stored beside it: whole if there is room, else its beginning."""
+    fits = len(text) <= CUT_LENGTH or measure_json([text, original]) <= _ITEM_BYTES
+    return repair_text(text if fits else text[:CUT_LENGTH] + CUT_MARK)
+
+
+def is_id(key: str) -> bool:
+    """Return whether a key has the form of a memory's id."""
+    return _ID.fullmatch(key) is not None
+
+
+async def find_by_key(memory: AsyncMemory, user: str, agent: str, key: str) -> Entry | None:
+    """Return the memory with this key, if there is one."""
+    return next(iter(await memory.list(user=user, agent=agent, key=key, limit=1)), None)
+
+
+async def find_by_id(memory: AsyncMemory, user: str, agent: str, identifier: str) -> Entry | None:
+    """Return the memory with this id, if it belongs to this person and agent."""
+    if is_id(identifier):
+        with suppress(NotFound):
+            entry = await memory.get(identifier)
+            return entry if (entry.user, entry.agent) == (user, agent) else None
+    return None
+
+
+async def iter_entries(
+    memory: AsyncMemory, user: str, agent: str, where: Mapping[str, Any] | None = None
+) -> AsyncIterator[Entry]:
+    """Yield memories, oldest first. Pages grow, as most callers want only a few."""
+    after, limit = None, 16
+    while True:
+        page = await memory.list(user=user, agent=agent, where=where, limit=limit, after=after)
+        for entry in page:
+            yield entry
+        if page.next is None:
+            return
+        after, limit = page.next, min(8 * limit, 1_000)
+
+
+async def remove_entry(memory: AsyncMemory, entry: Entry) -> None:
+    """Erase a memory, unless somebody else was faster."""
+    with suppress(NotFound):
+        await memory.delete(entry.id)
+
+
+async def map_concurrently(call: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
+    """Return the results in order, with few calls at a time. None is still running when an error is raised."""
+    results = []
+    for start in range(0, len(items), CONCURRENCY):
+        for result in await asyncio.gather(*map(call, items[start : start + CONCURRENCY]), return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+            results.append(result)
+    return results
+
+
+def run_blocking(work: Coroutine[Any, Any, T]) -> T:
+    """Wait for a coroutine. It runs on a loop that outlives the call, so that connections stay open."""
+    future = asyncio.run_coroutine_threadsafe(work, _start_loop(os.getpid()))
+    try:
+        return future.result()
+    finally:
+        future.cancel()  # after Ctrl-C
+
+
+@cache
+def _start_loop(_pid: int) -> asyncio.AbstractEventLoop:
+    """One for each process: a fork does not inherit the thread."""
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, name="mnemolog-adapters", daemon=True).start()
+    return loop

@@ -1,0 +1,81 @@
+"""LangGraph's filters. They differ from our conditions in lists and types, so those only narrow what is compared."""
+
+from __future__ import annotations
+
+import math
+import operator
+from collections.abc import Collection, Iterator, Mapping
+from itertools import islice
+from typing import Any
+
+from mnemolog.client import Invalid
+
+_ORDERS = {"$gt": operator.gt, "$gte": operator.ge, "$lt": operator.lt, "$lte": operator.le}
+_OPERATORS = ("$eq", "$ne", "$in", *_ORDERS)
+_MAX_CONDITIONS, _MAX_OPTIONS, _MAX_TEXT = 10, 20, 100
+"""Conditions travel in a URL. What is larger is only compared here."""
+
+
+def matches_filter(found: Any, wanted: Any) -> bool:
+    """Return whether a value meets a filter. Raises Invalid for an unknown operator."""
+    if isinstance(wanted, list):
+        return isinstance(found, list) and len(found) == len(wanted) and all(map(matches_filter, found, wanted))
+    if not isinstance(wanted, dict):
+        return bool(found == wanted)
+    if any(name.startswith("$") for name in wanted):
+        return all(_compare(found, how, operand) for how, operand in wanted.items())
+    return isinstance(found, dict) and all(matches_filter(_get_field(found, name), one) for name, one in wanted.items())
+
+
+def _get_field(value: Any, name: str) -> Any:
+    if name in value:
+        return value[name]
+    for step in name.split("."):
+        value = value.get(step) if isinstance(value, dict) else None
+    return value
+
+
+def _compare(found: Any, how: str, operand: Any) -> bool:
+    if how in {"$eq", "$ne"}:
+        return (found == operand) is (how == "$eq")
+    if how == "$in" and isinstance(operand, list):
+        return any(one in operand for one in (found if isinstance(found, list) else [found]))
+    if how not in _ORDERS:
+        message = f"Unsupported operator: {how}; there are {', '.join(_OPERATORS)}, and $in takes a list"
+        raise Invalid(message)
+    try:
+        return bool(_ORDERS[how](float(found), float(operand)))
+    except (TypeError, ValueError, OverflowError):
+        return isinstance(found, str) and isinstance(operand, str) and _ORDERS[how](found, operand)
+
+
+def narrow_filter(wanted: Mapping[str, Any], skipped: Collection[str]) -> dict[str, Any]:
+    """Return a condition on the metadata that all matching values meet. It ignores the `skipped` fields."""
+    found = (one for name, field in wanted.items() if name not in skipped for one in _narrow_field(name, field))
+    conditions = list(islice(found, _MAX_CONDITIONS))
+    return {"$and": conditions} if conditions else {}
+
+
+def _narrow_field(name: str, wanted: Any) -> Iterator[dict[str, Any]]:
+    path = f"value.{name}"
+    if isinstance(wanted, list):
+        wanted = {"$in": wanted}  # an equal list has one of these items
+    for how, operand in (wanted if isinstance(wanted, dict) else {"$eq": wanted}).items():
+        options = operand if isinstance(operand, list) else [operand]
+        if not how.startswith("$"):
+            yield from () if "." in name else _narrow_field(f"{name}.{how}", operand)
+        elif not (0 < len(options) <= _MAX_OPTIONS and all(map(_is_plain, options))):
+            continue
+        elif how in {"$eq", "$in"}:
+            twins = [kind(one) for one in options if one in {0, 1} for kind in (int, bool)]  # in Python, True is 1
+            yield {path: {"$in": options + twins}}
+        elif how == "$ne" and not isinstance(operand, list) and "." not in name:
+            yield {"$or": [{path: {"$ne": operand}}, {"lists": name}]}
+        elif how in _ORDERS and type(operand) in {int, float}:  # any text or flag may be read as a number
+            yield {"$or": [{path: {how: operand}}, {path: {"$gte": ""}}, {path: {"$in": [True, False]}}]}
+
+
+def _is_plain(operand: object) -> bool:
+    if isinstance(operand, str):
+        return len(operand) <= _MAX_TEXT
+    return operand is None or isinstance(operand, int) or (isinstance(operand, float) and math.isfinite(operand))

@@ -1,0 +1,75 @@
+"""Under which user and key an item is stored.
+
+For the key "diet" in `("memories", "ann")`:
+
+    plain       user "memories.ann", key "diet"
+    personal    user "ann",          key "langgraph:memories.ann..diet"
+
+Labels have no dots and are not empty, so the first two dots end the namespace.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.client import Entry, Invalid
+
+Namespace = tuple[str, ...]
+_USER = "{user}"
+_PERSONAL = "langgraph:"
+
+
+class Layout:
+    """Knows which namespaces belong to a person, by patterns for their beginnings. The first that matches counts."""
+
+    def __init__(self, user_from: Sequence[str] | Sequence[Sequence[str]]) -> None:
+        """Takes one pattern or several. Raises Invalid."""
+        single = tuple(label for label in user_from if isinstance(label, str))
+        self._patterns = [single] if single else [tuple(pattern) for pattern in user_from]
+        if any(pattern.count(_USER) != 1 for pattern in self._patterns):
+            message = 'user_from must be a namespace with one label "{user}", such as ("memories", "{user}"), or a list'
+            raise Invalid(message)
+
+    def find_person(self, namespace: Namespace) -> str | None:
+        """Return the person of a namespace, or None if its items have the plain layout."""
+        for pattern in self._match_patterns(namespace):
+            if len(namespace) >= len(pattern):
+                person = _read_person(pattern, namespace)
+                return None if namespace == (person,) else person  # that is the person's own name already
+        return None
+
+    def find_people(self, prefix: Namespace) -> list[str] | None:
+        """Return who can have personal items below a prefix; None if anybody can."""
+        patterns = self._match_patterns(prefix)
+        if any(pattern.index(_USER) >= len(prefix) for pattern in patterns):
+            return None
+        return sorted({_read_person(pattern, prefix) for pattern in patterns})
+
+    def _match_patterns(self, prefix: Namespace) -> list[Namespace]:
+        return [
+            pattern
+            for pattern in self._patterns
+            if all(wanted in {label, "*", _USER} for wanted, label in zip(pattern, prefix, strict=False))
+        ]
+
+
+def _read_person(pattern: Namespace, namespace: Namespace) -> str:
+    return namespace[pattern.index(_USER)].replace("%2E", ".")  # LangGraph allows no dot, and e-mail addresses have one
+
+
+def make_personal_key(namespace: Namespace, key: str) -> str:
+    """Return the key of an item in the personal layout."""
+    return f"{_PERSONAL}{'.'.join(namespace)}..{key}"
+
+
+def locate_entry(entry: Entry) -> tuple[Namespace, str]:
+    """Return the namespace and key of the item that a memory is."""
+    head, dots, key = (entry.key or "").partition("..")
+    if dots and head.startswith(_PERSONAL):
+        return tuple(head.removeprefix(_PERSONAL).split(".")), key
+    return tuple(entry.user.split(".")), entry.key or entry.id
+
+
+def list_prefixes(namespace: Namespace) -> list[str]:
+    """Return all beginnings of a namespace. A personal item has them in its metadata, for searches below a prefix."""
+    return [".".join(namespace[:length]) for length in range(len(namespace) + 1)]

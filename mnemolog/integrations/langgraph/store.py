@@ -1,0 +1,308 @@
+"""The operations of a `BaseStore` on a memory."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from itertools import chain, takewhile
+from typing import Any, Literal, NamedTuple
+
+from langgraph.store.base import (
+    BaseStore,
+    GetOp,
+    Item,
+    ListNamespacesOp,
+    MatchCondition,
+    Op,
+    PutOp,
+    Result,
+    SearchItem,
+    SearchOp,
+    validate_op_namespace,
+)
+
+from mnemolog.client import AsyncMemory, Entry, NotFound, requests
+from mnemolog.client.requests import LONGEST_QUERY
+from mnemolog.integrations._shared import (
+    CONCURRENCY,
+    MAX_HITS,
+    find_by_id,
+    find_by_key,
+    iter_entries,
+    map_concurrently,
+    remove_entry,
+    run_blocking,
+    to_json_values,
+)
+from mnemolog.integrations.langgraph.filters import matches_filter, narrow_filter
+from mnemolog.integrations.langgraph.layout import Layout, Namespace, list_prefixes, locate_entry, make_personal_key
+from mnemolog.integrations.langgraph.values import TEXT_FIELDS, decode_value, describe_value, encode_value, has_value
+
+_PREFIXES = "namespace_prefixes"
+
+
+class _Source(NamedTuple):
+    """A user's personal items below a prefix, or without one the plain items."""
+
+    user: str
+    prefix: str | None = None
+
+    @property
+    def where(self) -> dict[str, Any]:
+        return {_PREFIXES: self.prefix}
+
+
+class MnemologStore(BaseStore):
+    """A `BaseStore` in a folder or on a server."""
+
+    supports_ttl = False
+
+    def __init__(
+        self,
+        memory: AsyncMemory | str | os.PathLike[str] | None = None,
+        *,
+        token: str | None = None,
+        agent: str = "langgraph",
+        fields: Sequence[str] = ("$",),
+        user_from: Sequence[str] | Sequence[Sequence[str]] = (),
+        mode: Literal["meaning", "words", "both"] = "meaning",
+    ) -> None:
+        """`user_from` is the beginning of a person's namespaces, such as `("memories", "{user}")`, or a list of such.
+
+        `fields` are the fields of a value that can be searched; by default all. `mode` is that of `Memory.search`; only
+        the scores of "meaning" are comparable between people.
+
+        `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
+        MNEMOLOG_URL and MNEMOLOG_TOKEN. Stores with different `agent` share no data. Raises the errors of
+        `AsyncMemory`.
+        """
+        self._layout = Layout(user_from)
+        self._own = not isinstance(memory, AsyncMemory)
+        self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
+        self._agent, self._fields = agent, fields
+        self._mode = mode
+
+    def batch(self, ops: Iterable[Op]) -> list[Result]:
+        """Run several operations; return their results in the same order."""
+        return run_blocking(self.abatch(list(ops)))
+
+    async def abatch(self, ops: Iterable[Op]) -> list[Result]:
+        """Run several operations; return their results in the same order."""
+        wanted = list(ops)
+        for op in wanted:
+            validate_op_namespace(op)
+        results = await map_concurrently(self._read, wanted)
+        writes = {(tuple(op.namespace), op.key): op for op in wanted if isinstance(op, PutOp)}
+        await map_concurrently(self._write, list(writes.values()))
+        return results
+
+    def migrate(self) -> int:
+        """Move items that were stored without `user_from` to their person; return how many. It can be repeated.
+
+        Values and times of creation move; earlier versions are erased. Stop the writers that lack `user_from` first.
+        """
+        return run_blocking(self.amigrate())
+
+    async def amigrate(self) -> int:
+        """Do the same as `migrate`."""
+        moved = 0
+        for user in await self._list_users(""):
+            if self._layout.find_person(tuple(user.split("."))) is not None:
+                entries = iter_entries(self._memory, user, self._agent, _Source(user).where)
+                # What others wrote stays: "ann.lee" may be a person, not a namespace of "ann".
+                moved += len(await map_concurrently(self._move, [one async for one in entries if has_value(one)]))
+        return moved
+
+    async def close(self) -> None:
+        """Close the memory, unless the caller provided it."""
+        if self._own:
+            await self._memory.close()
+
+    # ---- one item ----------------------------------------------------------------------------------------------------
+
+    async def _read(self, op: Op) -> Result:
+        match op:
+            case GetOp():
+                place = tuple(op.namespace), op.key
+                entry = await self._find_personal(*place) or await self._find_plain(*place)
+                return None if entry is None else Item(**await self._describe(entry))
+            case SearchOp():
+                return await self._search(op)
+            case ListNamespacesOp():
+                return await self._list_namespaces(op)
+            case _:
+                return None
+
+    async def _write(self, op: PutOp) -> None:
+        namespace = tuple(op.namespace)
+        if op.value is None:
+            for find in (self._find_plain, self._find_personal):  # in this order, no older copy shows again
+                if entry := await find(namespace, op.key):
+                    await remove_entry(self._memory, entry)
+            return
+        fields = self._fields if op.index is None else op.index or ()
+        text, metadata = encode_value(to_json_values(op.value), fields, hidden=op.index is False)
+        if self._layout.find_person(namespace) is not None:
+            plain = await self._find_plain(namespace, op.key)
+            await self._put_personal(namespace, op.key, text, metadata, plain)
+            return
+        with suppress(NotFound):  # somebody else has deleted it at the same moment
+            if entry := await self._find_keyless(namespace, op.key):
+                await self._memory.update(entry.id, text=text, metadata=metadata)
+            else:
+                await self._memory.add(text, user=".".join(namespace), agent=self._agent, key=op.key, metadata=metadata)
+
+    async def _put_personal(
+        self,
+        namespace: Namespace,
+        key: str,
+        text: str,
+        metadata: dict[str, Any],
+        plain: Entry | None,
+        expected: int | None = None,
+    ) -> None:
+        """Store an item under its person, then erase the `plain` copy, which that person's erasure would miss."""
+        with suppress(NotFound):  # stored, and deleted by somebody else before it could be returned
+            await self._memory.add(
+                text,
+                user=self._layout.find_person(namespace),
+                agent=self._agent,
+                key=make_personal_key(namespace, key),
+                metadata={**metadata, _PREFIXES: list_prefixes(namespace)},
+                created=plain.created.isoformat() if plain else None,
+                expected=expected,
+            )
+        if plain:
+            await remove_entry(self._memory, plain)
+
+    async def _move(self, plain: Entry) -> None:
+        place = locate_entry(plain)
+        personal = await self._find_personal(*place)
+        if personal and personal.updated >= plain.updated:
+            await remove_entry(self._memory, plain)
+            return
+        value = await decode_value(self._memory, plain, self._fields)
+        metadata = plain.metadata | describe_value(value, plain.text)
+        await self._put_personal(*place, plain.text, metadata, plain, personal.version if personal else 0)
+
+    async def _find_personal(self, namespace: Namespace, key: str) -> Entry | None:
+        if (person := self._layout.find_person(namespace)) is None:
+            return None
+        return await find_by_key(self._memory, person, self._agent, make_personal_key(namespace, key))
+
+    async def _find_plain(self, namespace: Namespace, key: str) -> Entry | None:
+        if not namespace or not key.strip():
+            return None
+        keyed = await find_by_key(self._memory, ".".join(namespace), self._agent, key)
+        return keyed or await self._find_keyless(namespace, key)
+
+    async def _find_keyless(self, namespace: Namespace, key: str) -> Entry | None:
+        """Return the memory whose id stands for the key that it lacks, unless another has that key."""
+        owner = self._memory, ".".join(namespace), self._agent
+        entry = await find_by_id(*owner, key)
+        return entry if entry and entry.key is None and not await find_by_key(*owner, key) else None
+
+    async def _describe(self, entry: Entry) -> dict[str, Any]:
+        namespace, key = locate_entry(entry)
+        value = await decode_value(self._memory, entry, self._fields)
+        return {
+            "namespace": namespace,
+            "key": key,
+            "value": value,
+            "created_at": entry.created,
+            "updated_at": entry.updated,
+        }
+
+    # ---- below a prefix ----------------------------------------------------------------------------------------------
+
+    async def _search(self, op: SearchOp) -> list[SearchItem]:
+        """Return the ranked items, then unranked ones by user and age: without a query, or past a search's limit."""
+        if op.limit <= 0:
+            return []
+        wanted, end = to_json_values(op.filter or {}), op.offset + op.limit
+        where = narrow_filter(wanted, {*TEXT_FIELDS, *self._fields})  # a corrected text is not in the metadata
+        sources = await self._find_sources(tuple(op.namespace_prefix))
+        found: dict[tuple[Namespace, str], SearchItem] = {}
+
+        async def collect(entry: Entry, score: float | None) -> None:
+            item = SearchItem(**await self._describe(entry), score=score)
+            if matches_filter(item.value, wanted):
+                found.setdefault((item.namespace, item.key), item)
+
+        if query := (op.query or "").strip()[:LONGEST_QUERY]:
+            where["hidden"] = {"$ne": True}
+            limit = MAX_HITS if wanted else min(MAX_HITS, end)
+            results = await map_concurrently(
+                lambda source: self._memory.search(
+                    query, user=source.user, agent=self._agent, where=where | source.where, limit=limit, mode=self._mode
+                ),
+                sources,
+            )
+            for hit in sorted(chain.from_iterable(results), key=lambda hit: -hit.score):
+                await collect(hit, hit.score)
+            sources = [source for source, hits in zip(sources, results, strict=True) if len(hits) == MAX_HITS]
+        for source in takewhile(lambda _: len(found) < end, sources):
+            async for entry in iter_entries(self._memory, source.user, self._agent, where | source.where):
+                await collect(entry, None)
+                if len(found) >= end:
+                    break
+        return list(found.values())[op.offset : end]
+
+    async def _find_sources(self, prefix: Namespace) -> list[_Source]:
+        name = ".".join(prefix)
+        plain = [name, *await self._list_users(f"{name}.")] if name else await self._list_users("")
+        people = self._layout.find_people(prefix)
+        if people is None:
+            people = await self._list_users("") if name else plain
+        return [*(_Source(person, name) for person in people), *map(_Source, plain)]
+
+    async def _list_users(self, prefix: str) -> list[str]:
+        found: list[str] = []
+        after: str | None = prefix
+        while after is not None and after.startswith(prefix):
+            page = await self._memory.send(requests.people(after or None))
+            found += [person.user for person in page if person.memories and person.user.startswith(prefix)]
+            after = page.next
+        return found
+
+    async def _list_namespaces(self, op: ListNamespacesOp) -> list[Namespace]:
+        conditions, end = op.match_conditions or (), op.offset + op.limit
+        path = next((one.path for one in conditions if one.match_type == "prefix"), ())
+        sources = await self._find_sources(tuple(takewhile(lambda label: label != "*", path)))
+
+        async def read(some: list[_Source]) -> set[Namespace]:
+            namespaces = chain.from_iterable(await map_concurrently(self._read_namespaces, some))
+            return {one[: op.max_depth] for one in namespaces if _matches_all(one, conditions)}
+
+        personal = await read([source for source in sources if source.prefix is not None])
+        # A plain namespace is known from its user's name, so only as many are checked as are needed.
+        names = (tuple(source.user.split(".")) for source in sources if source.prefix is None)
+        candidates = sorted(one for one in names if _matches_all(one, conditions))
+        plain: set[Namespace] = set()
+        for start in range(0, len(candidates), CONCURRENCY):
+            some = candidates[start : start + CONCURRENCY]
+            plain |= await read([_Source(".".join(one)) for one in some if one[: op.max_depth] not in plain])
+            if len(plain) >= end:
+                break
+        return sorted(personal | plain)[op.offset : end]
+
+    async def _read_namespaces(self, source: _Source) -> set[Namespace]:
+        found = set()
+        async for entry in iter_entries(self._memory, source.user, self._agent, source.where):
+            found.add(locate_entry(entry)[0])
+            if source.prefix is None:
+                break
+        return found
+
+
+def _matches_all(namespace: Namespace, conditions: Iterable[MatchCondition]) -> bool:
+    return all(_matches(namespace, condition) for condition in conditions)
+
+
+def _matches(namespace: Namespace, condition: MatchCondition) -> bool:
+    path = condition.path
+    if len(path) > len(namespace):
+        return False
+    part = namespace[: len(path)] if condition.match_type == "prefix" else namespace[len(namespace) - len(path) :]
+    return all(wanted in {"*", label} for wanted, label in zip(path, part, strict=True))

@@ -1,0 +1,104 @@
+"""A value as a memory: itself in the metadata, and a text for searches and people.
+
+A digest tells whether somebody has corrected the text. The correction then goes back to the fields that it came from.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+from langgraph.store.base import get_text_at_path
+
+from mnemolog.client import AsyncMemory, Entry, NotFound
+from mnemolog.integrations._shared import CUT_LENGTH, CUT_MARK, fit_text
+
+Value = dict[str, Any]
+TEXT_FIELDS = ("text", "content", "memory")
+"""Where values usually have their sentence."""
+
+
+def encode_value(value: Value, fields: Sequence[str], *, hidden: bool) -> tuple[str, dict[str, Any]]:
+    """Return the text and metadata of a value."""
+    text = fit_text("\n".join(_extract_texts(value, fields)), value)
+    return text, {**describe_value(value, text), "hidden": hidden, "fields": list(fields)}
+
+
+def describe_value(value: Value, text: str) -> dict[str, Any]:
+    """Return the metadata that goes with a text. Filters need to know which fields are lists."""
+    lists = [name for name, field in value.items() if isinstance(field, list)]
+    return {"value": value, "digest": _hash_text(text), "lists": lists}
+
+
+def has_value(entry: Entry) -> bool:
+    """Return whether a store wrote this memory. Other writers may have metadata named `value`, too."""
+    return isinstance(entry.metadata.get("value"), dict) and "hidden" in entry.metadata
+
+
+async def decode_value(memory: AsyncMemory, entry: Entry, default_fields: Sequence[str]) -> Value:
+    """Return the value that a memory has now."""
+    if not has_value(entry):
+        return {"text": entry.text}
+    value: Value = entry.metadata["value"]
+    if entry.version == 1 or entry.metadata.get("digest") == _hash_text(entry.text):
+        return value
+    texts = _extract_texts(value, entry.metadata.get("fields", default_fields))
+    if entry.text == "\n".join(texts) or not ("digest" in entry.metadata or await _was_corrected(memory, entry)):
+        return value
+    return _apply_correction(value, texts, entry.text)
+
+
+async def _was_corrected(memory: AsyncMemory, entry: Entry) -> bool:
+    """Earlier releases stored no digest, so ask the history whether the last write changed only the text."""
+    if entry.text != json.dumps(entry.metadata["value"], ensure_ascii=False):  # as stored without an index
+        with suppress(NotFound):
+            return [change["field"] for change in (await memory.history(entry.id))[-1].changes] == ["text"]
+    return False
+
+
+def _extract_texts(value: Value, fields: Sequence[str]) -> list[str]:
+    match list(value.values()):
+        case [str(only)] if only and "$" in fields:
+            return [only]
+        case _:
+            texts = [text for path in fields for text in get_text_at_path(value, path)]
+            return texts if any(texts) else [json.dumps(value, ensure_ascii=False)]
+
+
+def _apply_correction(value: Value, texts: list[str], corrected: str) -> Value:
+    if corrected.endswith(CUT_MARK):  # only the beginning was shown and edited
+        corrected = corrected.removesuffix(CUT_MARK) + "\n".join(texts)[CUT_LENGTH:]
+    parts = corrected.split("\n") if len(texts) > 1 else [corrected]
+    if len(parts) == len(texts):
+        replaced: Value = _replace_texts(value, dict(zip(texts, parts, strict=True)))
+        if replaced != value:
+            return replaced
+    with suppress(ValueError, RecursionError):
+        if isinstance(parsed := json.loads(corrected), dict):
+            return parsed
+    return _replace_sentence(value, corrected) or {"text": corrected}
+
+
+def _replace_texts(node: Any, replacements: dict[str, str]) -> Any:
+    if isinstance(node, dict):
+        return {name: _replace_texts(child, replacements) for name, child in node.items()}
+    if isinstance(node, list):
+        return [_replace_texts(child, replacements) for child in node]
+    return replacements.get(node, node)
+
+
+def _replace_sentence(value: Value, sentence: str) -> Value | None:
+    for name in TEXT_FIELDS:
+        field = value.get(name)
+        if isinstance(field, str):
+            return {**value, name: sentence}
+        if isinstance(field, dict) and (inner := _replace_sentence(field, sentence)):
+            return {**value, name: inner}
+    return None
+
+
+def _hash_text(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
