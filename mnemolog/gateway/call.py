@@ -54,6 +54,7 @@ class GatewaySettings:
     tenant_rate: int = 0
     tenant_burst: int = 0
     console: bool = False
+    mcp_origins: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
         """Refuse a key that is too short for HMAC-SHA-256 (RFC 7518 §3.2)."""

@@ -49,6 +49,7 @@ class _Owner(RequestModel):
 
 async def answer_message(call: Call) -> Response:
     """Answer a message of the protocol."""
+    _check_origin(call)
     query = parsing.query(call.request)
     user = parsing.last(query, "user")
     if user is None and call.principal.user is None:
@@ -70,6 +71,13 @@ async def answer_message(call: Call) -> Response:
         _CONNECTION: Connection(_ServiceCalls(call), user, owner.agent),
     }
     return await _run_protocol(server, scope, body)
+
+
+def _check_origin(call: Call) -> None:
+    """Refuse the pages of other sites, as the protocol demands. Programs send no `Origin`."""
+    origin, host = (call.request.headers.get(name, "").lower() for name in ("origin", "host"))
+    if origin and origin not in {f"http://{host}", f"https://{host}", *call.gateway.settings.mcp_origins}:
+        raise Problem(Failure.FORBIDDEN, "this Origin is neither the server's own nor in MNEMOLOG_MCP_ORIGINS")
 
 
 @cache
@@ -165,7 +173,7 @@ MCP = (
         example={"jsonrpc": "2.0", "id": 1, "method": "tools/list"},
         answer="Spoken",
         also=(202,),
-        errors=(400,),
+        errors=(400, 403),
     ),
     Operation(
         method="GET",

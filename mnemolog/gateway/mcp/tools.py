@@ -12,17 +12,28 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Annotated, Any, Protocol, TypeVar
 
 from mcp.server.mcpserver import Context, MCPServer
 from mcp.server.mcpserver.exceptions import ToolError
 from mcp_types import ToolAnnotations
-from pydantic import BaseModel, Field
+from pydantic import BeforeValidator, Field
+from pydantic.json_schema import SkipJsonSchema
 
 from mnemolog.client import requests
 from mnemolog.client.requests import ClientRequest
 from mnemolog.domain.values.errors import MnemologError
+from mnemolog.gateway.mcp.results import (
+    MAX_ITEMS,
+    Deleted,
+    Found,
+    FoundMemories,
+    History,
+    KeptMemory,
+    Listed,
+    MemoryVersion,
+    fit_results,
+)
 from mnemolog.version import read_version
 
 _INSTRUCTIONS = """\
@@ -71,61 +82,32 @@ class Connection:
             raise ToolError(message)
 
 
-class KeptMemory(BaseModel, from_attributes=True):
-    """A memory."""
-
-    id: str
-    text: str
-    key: str | None = None
-    metadata: dict[str, Any] = {}
-    updated: datetime
+def _default_if_empty(default: object) -> BeforeValidator:
+    """Clients and models send null, "" or 0 for an argument that they mean to leave out."""
+    return BeforeValidator(lambda value: default if value in (None, "", 0) else value)
 
 
-class Found(KeptMemory):
-    """A search result; `similarity` is from 0 to 1."""
-
-    similarity: float | None = None
+def _parse_optional(text: str) -> str | None:
+    return None if text.strip() in {"", "null"} else text
 
 
-class FoundMemories(BaseModel):
-    """The search results, best first."""
-
-    memories: list[Found]
+def _drop_default(schema: dict[str, Any]) -> None:
+    schema.pop("default", None)
 
 
-class Listed(BaseModel):
-    """Memories, oldest first. `next` is set if there are more."""
-
-    memories: list[KeptMemory]
-    next: str | None = None
-
-
-class Deleted(BaseModel):
-    """The id of the erased memory."""
-
-    deleted: str
-
-
-class MemoryVersion(BaseModel, from_attributes=True):
-    """The text of a memory at one version, its time, and the credential that wrote it."""
-
-    version: int
-    text: str
-    time: datetime | None
-    actor: str | None
-
-
-class History(BaseModel):
-    """All versions, oldest first."""
-
-    versions: list[MemoryVersion]
-
-
+# Each has one plain type in its schema: Gemini refuses a request with `anyOf` and no `type`.
 Text = Annotated[str, Field(min_length=1, description="One fact, in a sentence that makes sense by itself")]
-Key = Annotated[str | None, Field(description="Your own name for it; a memory of the same key is replaced")]
-Data = Annotated[dict[str, Any] | None, Field(description="Anything else about it")]
+Key = Annotated[
+    str, _default_if_empty(""), Field(description="Your own name for it; a memory of the same key is replaced")
+]
+Data = Annotated[
+    dict[str, Any] | SkipJsonSchema[None],
+    _default_if_empty(None),
+    Field(description="Anything else about it", json_schema_extra=_drop_default),
+]
 Id = Annotated[str, Field(min_length=1, description="A memory's id")]
-Limit = Annotated[int, Field(ge=1, le=50)]
+Start = Annotated[int, Field(ge=0, description="Where to go on in a truncated text"), _default_if_empty(0)]
+Limit = Annotated[int, Field(ge=1, le=MAX_ITEMS)]
 
 
 def server(find_caller: Callable[[Context[Any, Any]], Connection]) -> MCPServer[Any]:
@@ -136,39 +118,41 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection]) -> MCPServer[
         )
 
     @made.tool(title="Remember", annotations=_ADDS)
-    async def add_memory(ctx: Context[Any, Any], text: Text, key: Key = None, metadata: Data = None) -> KeptMemory:
+    async def add_memory(ctx: Context[Any, Any], text: Text, key: Key = "", metadata: Data = None) -> KeptMemory:
         """Remember a fact about the person."""
         caller = find_caller(ctx)
-        return KeptMemory.model_validate(await caller.send(requests.add(text, metadata, key=key, **caller.owner)))
+        entry = await caller.send(requests.add(text, metadata, key=_parse_optional(key), **caller.owner))
+        return fit_results(KeptMemory, [entry])[0]
 
     @made.tool(title="Search memories", annotations=_READS)
     async def search_memories(
         ctx: Context[Any, Any],
         query: Annotated[str, Field(min_length=1, max_length=5_000, description="What you want to know")],
-        limit: Limit = 10,
+        limit: Annotated[Limit, _default_if_empty(10)] = 10,
     ) -> FoundMemories:
         """Find what is remembered about something, by meaning and by words."""
         caller = find_caller(ctx)
         found = await caller.send(requests.search(query, None, as_of=None, limit=limit, **caller.owner))
-        return FoundMemories(memories=[Found.model_validate(one) for one in found])
+        return FoundMemories(memories=fit_results(Found, found))
 
     @made.tool(title="List memories", annotations=_READS)
     async def list_memories(
         ctx: Context[Any, Any],
-        limit: Limit = 50,
-        after: Annotated[str | None, Field(description="`next` of the list before")] = None,
+        limit: Annotated[Limit, _default_if_empty(MAX_ITEMS)] = MAX_ITEMS,
+        after: Annotated[str, _default_if_empty(""), Field(description="`next` of the list before")] = "",
     ) -> Listed:
         """List all that is remembered."""
         caller = find_caller(ctx)
-        found = await caller.send(requests.page(None, limit=limit, after=after, **caller.owner))
-        return Listed(memories=[KeptMemory.model_validate(one) for one in found], next=found.next)
+        found = await caller.send(requests.page(None, limit=limit, after=_parse_optional(after), **caller.owner))
+        return Listed(memories=fit_results(KeptMemory, found), next=found.next)
 
     @made.tool(title="Correct a memory", annotations=_CHANGES)
     async def update_memory(ctx: Context[Any, Any], id: Id, text: Text, metadata: Data = None) -> KeptMemory:  # noqa: A002
         """Replace what a memory says. What it said before stays in its history."""
         caller = find_caller(ctx)
         await caller.require_own(id)
-        return KeptMemory.model_validate(await caller.send(requests.update(id, text, metadata, None)))
+        entry = await caller.send(requests.update(id, text, metadata, None))
+        return fit_results(KeptMemory, [entry])[0]
 
     @made.tool(title="Forget a memory", annotations=_CHANGES)
     async def delete_memory(ctx: Context[Any, Any], id: Id) -> Deleted:  # noqa: A002
@@ -179,12 +163,14 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection]) -> MCPServer[
         return Deleted(deleted=id)
 
     @made.tool(title="History of a memory", annotations=_READS)
-    async def memory_history(ctx: Context[Any, Any], id: Id) -> History:  # noqa: A002
+    async def memory_history(ctx: Context[Any, Any], id: Id, start: Start = 0) -> History:  # noqa: A002
         """Tell who wrote a memory and when, and what it said before."""
         caller = find_caller(ctx)
         await caller.require_own(id)
         found = await caller.send(requests.history(id))
-        return History(versions=[MemoryVersion.model_validate(one) for one in found])
+        return History(
+            versions=fit_results(MemoryVersion, found[-MAX_ITEMS:], start), omitted=max(0, len(found) - MAX_ITEMS)
+        )
 
     return made
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import re
 from typing import Any, cast
 
 import pytest
 
 from mnemolog.gateway.auth.oidc import Issuer
+from mnemolog.gateway.mcp.results import MemoryVersion, fit_results
 from tests.unit.gateway.fakes import Server
 
 pytestmark = pytest.mark.unit
@@ -58,3 +60,60 @@ def test_without_authentication_it_is_the_local_users_memory() -> None:
         assert answer.json()["result"]["isError"] is False
     entries = server.send("GET", "/memories").json()["items"]
     assert {entry["user"]: entry["text"] for entry in entries} == {"me": "mine", "ann": "Ann's"}
+
+
+LIST_TOOLS = {"jsonrpc": "2.0", "id": 1, "method": "tools/list"}
+
+
+def call_tool(server, name, **arguments):
+    message = {**LIST_TOOLS, "method": "tools/call", "params": {"name": name, "arguments": arguments}}
+    result = server.send("POST", "/mcp", json=message).json()["result"]
+    assert not result["isError"], result
+    assert len(result["content"][0]["text"].encode()) <= 40_000
+    return json.loads(result["content"][0]["text"])
+
+
+def test_empty_optional_arguments_count_as_not_given():
+    server = Server(no_auth=True)
+    for count, empty in enumerate([None, "", "", "null"], 1):
+        added = call_tool(server, "add_memory", text="Tea.", key=empty, metadata={"a": 1})
+        changed = call_tool(server, "update_memory", id=added["id"], text="Coffee.", metadata=empty)
+        assert changed["metadata"] == {"a": 1}
+        assert len(call_tool(server, "list_memories", limit=empty, after=empty)["memories"]) == count
+    assert len({call_tool(server, "add_memory", text=text, key="[1]")["id"] for text in "ab"}) == 1
+
+
+def test_each_argument_has_one_plain_type():
+    for tool in Server(no_auth=True).send("POST", "/mcp", json=LIST_TOOLS).json()["result"]["tools"]:
+        for schema in tool["inputSchema"]["properties"].values():
+            assert schema["type"] in {"string", "integer", "object"}
+            assert not {"anyOf", "ge", "le"} & set(schema)
+            assert schema.get("default", "") is not None
+
+
+def test_long_results_are_cut_and_say_so():
+    server = Server(no_auth=True)
+    call_tool(server, "add_memory", text="Tea.", metadata={"a": 1})
+    assert "100000 characters" in call_tool(server, "add_memory", text="茶" * 100_000)["truncated"]
+    for n in range(48):
+        long = {"text": "\x01" * 2_000, "key": f"{n:4000}", "metadata": {"a": [[0]] * 900}}
+        server.send("POST", "/memories", json={**long, "user": "local"})
+    memories = call_tool(server, "list_memories")["memories"]
+    assert [(one["text"], one["metadata"]) for one in memories if "truncated" not in one] == [("Tea.", {"a": 1})]
+    assert sum("metadata is too long" in one.get("truncated", "") for one in memories) == 48
+
+
+def test_a_truncated_text_can_be_read_to_its_end():
+    version = {"version": 1, "text": " ".join(map(str, range(30_000))), "time": None, "actor": None}
+    parts = fit_results(MemoryVersion, [version])
+    while note := parts[-1].truncated:
+        parts += fit_results(MemoryVersion, [version], int(re.search(r"start=(\d+)", note)[1]))
+    assert (len(parts), "".join(part.text for part in parts)) == (5, version["text"])
+
+
+def test_pages_of_other_sites_are_refused_even_with_a_token():
+    server = Server(mcp_origins=frozenset({"https://chat.example.org"}))
+    expected = {"http://server": 200, "https://chat.example.org": 200, "http://server:81": 403, "null": 403}
+    for origin, status in expected.items():
+        headers = {**server.bearer(), "origin": origin}
+        assert server.send("POST", "/mcp?user=ann", json=LIST_TOOLS, headers=headers).status_code == status

@@ -1,0 +1,99 @@
+"""What the tools return, cut to a size that clients accept."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Any, Self, TypeVar
+
+from pydantic import BaseModel, Field
+from pydantic_core import to_json
+
+MAX_BYTES = 40_000
+"""Of one result as JSON. Claude Code takes 25,000 tokens; bytes follow tokens across scripts better than characters."""
+MAX_ITEMS = 50
+_ENVELOPE_BYTES = 500
+
+
+class Excerpt(BaseModel, from_attributes=True):
+    """Something with a text. `truncated` says what was left out, if anything."""
+
+    text: str
+    truncated: str | None = Field(None, exclude_if=lambda note: note is None)
+
+    def cut(self, length: int, start: int, sizes: dict[str, int]) -> Self:
+        """Return it with `length` characters of text, and without the fields whose `sizes` are above that."""
+        dropped = {name: type(self).model_fields[name].default for name, size in sizes.items() if size > length}
+        notes = [f"{name} is too long to show" for name in dropped]
+        if (end := start + length) < len(self.text):
+            notes.append(f"text has {len(self.text)} characters; memory_history with start={end} shows more")
+        return self.model_copy(update={**dropped, "text": self.text[start:end], "truncated": "; ".join(notes) or None})
+
+
+E = TypeVar("E", bound=Excerpt)
+
+
+def fit_results(kind: type[E], found: Iterable[object], start: int = 0) -> list[E]:
+    """Return all that was found within `MAX_BYTES`. The longest are cut to one length, so short ones stay whole."""
+    items = [kind.model_validate(one) for one in found]
+    sizes = [{name: len(to_json(value)) for name, value in item if name in {"key", "metadata"}} for item in items]
+
+    def cut_all(length: int) -> list[E]:
+        return [item.cut(length, start, size) for item, size in zip(items, sizes, strict=True)]
+
+    def measure(length: int) -> int:
+        return len(to_json([cut_all(length)], indent=2)) + _ENVELOPE_BYTES  # indented as the library writes it
+
+    if measure(MAX_BYTES) <= MAX_BYTES:
+        return cut_all(MAX_BYTES)
+    return cut_all(bisect_right(range(1, MAX_BYTES), MAX_BYTES, key=measure))
+
+
+class KeptMemory(Excerpt):
+    """A memory."""
+
+    id: str
+    key: str | None = None
+    metadata: dict[str, Any] = {}
+    updated: datetime
+
+
+class Found(KeptMemory):
+    """A search result; `similarity` is from 0 to 1."""
+
+    similarity: float | None = None
+
+
+class FoundMemories(BaseModel):
+    """The search results, best first."""
+
+    memories: list[Found]
+
+
+class Listed(BaseModel):
+    """Memories, oldest first. `next` is set if there are more."""
+
+    memories: list[KeptMemory]
+    next: str | None = None
+
+
+class Deleted(BaseModel):
+    """The id of the memory that is gone."""
+
+    deleted: str
+
+
+class MemoryVersion(Excerpt):
+    """The text of a memory at one version, its time, and the credential that wrote it."""
+
+    version: int
+    time: datetime | None
+    actor: str | None
+
+
+class History(BaseModel):
+    """The latest versions, oldest first. `omitted` counts those before them."""
+
+    versions: list[MemoryVersion]
+    omitted: int = 0
