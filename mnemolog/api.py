@@ -71,6 +71,22 @@ ROUTES: Mapping[str, Route] = {
         errors=(404, 409),
         example={"text": "Ann prefers light mode.", "expected": 1},
     ),
+    "memories.retire": Route(
+        "POST",
+        "/memories/{id}/retire",
+        "memories_retire",
+        "Take a memory out of lists and searches, without erasing it",
+        errors=(404, 409),
+        example={"expected": 1},
+    ),
+    "memories.restore": Route(
+        "POST",
+        "/memories/{id}/restore",
+        "memories_restore",
+        "Bring a retired memory back",
+        errors=(404, 409),
+        example={"expected": 2},
+    ),
     "memories.delete": Route(
         "DELETE", "/memories/{id}", "memories_delete", "Erase a memory", status=204, errors=(404, 409)
     ),

@@ -162,7 +162,7 @@ class OwnedRows:
 
 
 async def select_owned(store: Store, partitions: int, what: str, tenant: str, wanted: Filter) -> OwnedRows:
-    """Select a tenant's "memories", "messages" or "conversations"."""
+    """Select a tenant's "memories", "retired" ones, "messages" or "conversations"."""
     agent, invoker = wanted.agent, wanted.invoker
     where: Sequence[int] = range(partitions)
     if agent is not None and invoker is not None:

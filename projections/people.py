@@ -23,8 +23,9 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.views import keys
 
 _PAGE = 500
-_COUNTED = ("memories", "messages", "spaces", "sessions")
+_COUNTED = ("memories", "retired", "messages", "spaces", "sessions")
 _INSIDE = {"ordinal", "source", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
+_INSIDE |= {"moved", "original", "kept", "piece", "tokens", "learn", "undo"}
 """Fields left out of a person's copy: internal ones, and the person's own name."""
 _ELSEWHERE = {"known", "said"}
 """The times of imported memories and messages in the other system."""
@@ -69,8 +70,9 @@ class StorePeople:
             for listed in page:
                 visible = {}
                 if listed.user in erasing:
-                    visible["memories"] = await self._queries.count_memories(tenant, Filter(invoker=listed.user))
-                    visible["messages"] = await self._queries.count_messages(tenant, Filter(invoker=listed.user))
+                    wanted = Filter(invoker=listed.user, retired=None)
+                    visible["memories"] = await self._queries.count_memories(tenant, wanted)
+                    visible["messages"] = await self._queries.count_messages(tenant, wanted)
                 if listed.sessions and hidden_spaces:
                     sessions = await self._rows(keys.by_invoker("sessions", tenant, listed.user))
                     visible["sessions"] = len(await self._with_owners(tenant, sessions))
@@ -97,7 +99,7 @@ class StorePeople:
 
     async def copy(self, tenant: str, user: str) -> Json:
         """Return all stored data of a person: memories, messages, spaces, sessions and credentials."""
-        wanted, person = Filter(invoker=user), await self.person(tenant, user)
+        wanted, person = Filter(invoker=user, retired=None), await self.person(tenant, user)
         memories = await self._queries.memories(tenant, wanted, 0, None)
         messages = await self._queries.messages(tenant, wanted, 0, None)
         spaces = await self._rows(keys.by_invoker("spaces", tenant, user))
@@ -120,7 +122,7 @@ class StorePeople:
 
     async def things(self, tenant: str, person: KnownPerson) -> Sequence[str]:
         """Return the keys of all rows that are erased with a person."""
-        wanted = Filter(invoker=person.user)
+        wanted = Filter(invoker=person.user, retired=None)
         found = [keys.memory(tenant, row["id"]) for row in await self._queries.memories(tenant, wanted, 0, None)]
         found += [keys.message(tenant, row["id"]) for row in await self._queries.messages(tenant, wanted, 0, None)]
         own = {space.id for space in person.spaces}
@@ -161,7 +163,7 @@ class StorePeople:
                 for partition in range(self._partitions)
             ):
                 for name, size in names:
-                    counts[name.removeprefix(stem)][what] += size
+                    counts[name.removeprefix(stem)]["memories" if what == "retired" else what] += size
         return [PersonListed(user, **counts[user]) for user in sorted(counts)[:limit]]
 
     async def _erasing(self, tenant: str) -> set[str]:
@@ -172,12 +174,12 @@ class StorePeople:
 
     async def _kept_by_agents(self, tenant: str, user: str) -> Sequence[KeptByAgent]:
         agents: set[str] = set()
-        for what in ("memories", "messages"):
+        for what in ("memories", "retired", "messages"):
             sources = await find_agents(self._store, self._partitions, what, tenant, user)
             agents.update(source.owner[0] for source in sources if source.owner)
         kept = []
         for agent in sorted(agents):
-            memories = await self._queries.count_memories(tenant, Filter(agent, user))
+            memories = await self._queries.count_memories(tenant, Filter(agent, user, retired=None))
             messages = await self._queries.count_messages(tenant, Filter(agent, user))
             kept += [KeptByAgent(agent, memories, messages)] if memories or messages else []
         return kept
@@ -231,7 +233,7 @@ def _export_row(row: Any) -> Json:
     said = {name: value for name, value in dict(row).items() if name not in _INSIDE and value not in (None, [], {})}
     for elsewhere in _ELSEWHERE & said.keys():
         said["imported"], said["created"] = said["created"], said.pop(elsewhere)
-    for name in {"created", "updated", "imported"} & said.keys():
+    for name in {"created", "updated", "imported", "expires"} & said.keys():
         said[name] = to_text(said[name])
     if isinstance(stored := said.get("metadata"), str):
         said["metadata"] = canonical_json.loads(stored)

@@ -7,6 +7,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from typing import Any, cast
 
@@ -37,6 +38,7 @@ from mnemolog.domain.values.records import Position
 from mnemolog.projections.conversations import list_conversations
 from mnemolog.projections.owned import OwnedRows, Source, gather, match_fields, merge_pages, select_owned
 from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retired import SelectedMemories
 from mnemolog.projections.views import keys as names
 from mnemolog.projections.views.erasures import erased_owners
 
@@ -56,18 +58,19 @@ class StoreQueries:
     # ---- memories and messages ---------------------------------------------------------------------------------------
 
     async def memory(self, tenant: str, identifier: str) -> MemoryRow | None:
-        """Return a memory by its id, or None."""
+        """Return a memory by its id, current or not, or None."""
         return cast("MemoryRow | None", await self._shown(tenant, identifier, names.memory(tenant, identifier)))
 
     async def memories(
         self, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
     ) -> Sequence[MemoryRow]:
         """Return memories by time of creation, then id."""
-        return cast("Sequence[MemoryRow]", await self._owned("memories", tenant, wanted, skip, limit, after))
+        place = None if after is None else (after.created, names.memory(tenant, after.id))
+        return cast("Sequence[MemoryRow]", await self._select_memories(tenant, wanted).page(skip, limit, place))
 
     async def count_memories(self, tenant: str, wanted: Filter) -> int:
         """Count memories."""
-        return await (await self._select("memories", tenant, wanted)).count()
+        return await self._select_memories(tenant, wanted).count()
 
     async def message(self, tenant: str, identifier: str) -> MessageRow | None:
         """Return a message by its id, or None."""
@@ -77,7 +80,9 @@ class StoreQueries:
         self, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
     ) -> Sequence[MessageRow]:
         """Return messages by time of creation, then id."""
-        return cast("Sequence[MessageRow]", await self._owned("messages", tenant, wanted, skip, limit, after))
+        place = None if after is None else (after.created, names.message(tenant, after.id))
+        selected = await self._select("messages", tenant, wanted)
+        return cast("Sequence[MessageRow]", await selected.page(skip, limit, place))
 
     async def latest_messages(self, tenant: str, wanted: Filter, last: int) -> Sequence[MessageRow]:
         """Return the last messages of one agent and invoker, in the order in which they were created."""
@@ -282,12 +287,8 @@ class StoreQueries:
     async def _select(self, what: str, tenant: str, wanted: Filter) -> OwnedRows:
         return await select_owned(self._store, self._partitions, what, tenant, wanted)
 
-    async def _owned(
-        self, what: str, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
-    ) -> Sequence[Row]:
-        key = names.message if what == "messages" else names.memory
-        place = None if after is None else (after.created, key(tenant, after.id))
-        return await (await self._select(what, tenant, wanted)).page(skip, limit, place)
+    def _select_memories(self, tenant: str, wanted: Filter) -> SelectedMemories:
+        return SelectedMemories(self._store, self._partitions, tenant, wanted, time.time_ns() // 1_000)
 
     async def _find_credentials(self, index: str) -> Sequence[Row]:
         """Ask all partitions. One that cannot answer raises Unavailable only if no other has such a credential."""

@@ -10,6 +10,8 @@ from mnemolog.domain.erasure.owner import shown
 from mnemolog.domain.ports.retention import Category, DueExtraction, DueRecord, DueTimer, Hidden, Policy
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
+from mnemolog.domain.values.streams import own_id, tenant_of
+from mnemolog.projections.owned import Source, merge_pages
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
@@ -41,24 +43,25 @@ class StoreDue:
         Records that an owner's erasure hides have the id "": the eraser removes them.
         """
         hiding = await erased_owners(self._store, [partition], tenant)
-        rows = await self._upto(partition, keys.index(category, tenant), before - 1, skip, limit)
+        page = await merge_pages(self._store, _list_sources(partition, tenant, category), skip=skip, limit=limit)
+        rows = takewhile(lambda entry: entry[0] < before, page)
         # Hidden records stay on the page, so that the caller counts them when it skips.
         return [DueRecord(row["id"] if shown(row, hiding) else "", at) for at, _, row in rows]
 
     async def older(self, tenant: str, category: Category, before: int) -> int:
         """Count a tenant's records that were created before an instant, in all partitions."""
-        index = keys.index(category, tenant)
-        return sum(await asyncio.gather(*(self._below(p, index, before) for p in range(self.partitions))))
+        sources = [source for p in range(self.partitions) for source in _list_sources(p, tenant, category)]
+        return sum(await asyncio.gather(*(self._below(one.partition, one.name, before) for one in sources)))
 
     async def timers(self, partition: int, kind: str, until: int, skip: int, limit: int) -> Sequence[DueTimer]:
-        """Return the sessions with a timer of this type that is due at an instant."""
+        """Return the sessions or memories with a timer of this type that is due at an instant."""
         rows = await self._upto(partition, keys.due(kind), until, skip, limit)
-        return [DueTimer(*_of_session(key), due) for due, key, _ in rows]
+        return [DueTimer(tenant_of(key), own_id(key), due) for due, key, _ in rows]
 
     async def extractions(self, partition: int, skip: int, limit: int) -> Sequence[DueExtraction]:
         """Return the sessions whose memories are to be extracted, by since when."""
         page = await self._store.page(partition, keys.EXTRACTIONS, skip=skip, limit=limit)
-        return [DueExtraction(_of_session(key)[0], row["space"], row["id"]) for _, key, row in page]
+        return [DueExtraction(tenant_of(key), row["space"], row["id"]) for _, key, row in page]
 
     async def hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[Hidden]:
         """Return what was hidden at an instant and is not erased yet, oldest first."""
@@ -127,6 +130,11 @@ class StoreDue:
         return low
 
 
+def _list_sources(partition: int, tenant: str, category: Category) -> Sequence[Source]:
+    lists = (category, "retired") if category == "memories" else (category,)
+    return [Source(partition, keys.index(what, tenant)) for what in lists]
+
+
 def _policy(row: Row) -> Policy:
     return Policy(row["tenant"], row["version"], row.get("memory_days"), row.get("message_days"),
                   row.get("usage_log_days"))  # fmt: skip
@@ -134,8 +142,3 @@ def _policy(row: Row) -> Policy:
 
 def _hidden(row: Row) -> Hidden:
     return Hidden(row["tenant"], row["kind"], row["id"], row["entry"], row["since"])
-
-
-def _of_session(key: str) -> tuple[str, str]:
-    tenant, _, identifier = key.rpartition("/session/")
-    return tenant, identifier

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime
 from typing import Any, Generic, TypeVar
 
@@ -13,7 +13,11 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A memory in its present state. `version` starts with 1 and rises with each write."""
+    """A memory in its present state. `version` starts with 1 and rises with each write.
+
+    `retired` is "replaced", "removed", "undone" or "expired", if it is. A learned memory has the name of its
+    `conversation`, and in `sources` the ids of the messages that it cites.
+    """
 
     id: str
     text: str
@@ -24,6 +28,12 @@ class Entry:
     created: datetime
     updated: datetime
     version: int
+    _: KW_ONLY
+    expires: datetime | None = None
+    retired: str | None = None
+    replaced_by: str | None = None
+    conversation: str | None = None
+    sources: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +50,10 @@ class Hit(Entry):
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """A message of a conversation. `number` is its place in the conversation, starting with 0."""
+    """A message of a conversation. `number` is its place in the conversation, starting with 0.
+
+    One that an undo has `withdrawn` is no longer searched, given or learned.
+    """
 
     id: str
     role: str
@@ -48,6 +61,7 @@ class Message:
     metadata: Json
     created: datetime
     number: int
+    withdrawn: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +85,7 @@ class Version:
     time: datetime | None
     actor: str | None
     changes: list[Json]
+    retired: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +153,7 @@ def hits(said: Mapping[str, Any]) -> Hits:
 def message(said: Mapping[str, Any]) -> Message:
     """Return a message."""
     fields = {name: said[name] for name in ("id", "role", "text", "metadata", "number")}
-    return Message(**fields, created=datetime.fromisoformat(said["created"]))
+    return Message(**fields, created=datetime.fromisoformat(said["created"]), withdrawn=said.get("withdrawn", False))
 
 
 def conversation(said: Mapping[str, Any]) -> ConversationSummary:
@@ -150,7 +165,7 @@ def conversation(said: Mapping[str, Any]) -> ConversationSummary:
 def version(said: Mapping[str, Any]) -> Version:
     """Return a version."""
     time = None if said["time"] is None else datetime.fromisoformat(said["time"])
-    return Version(said["version"], said["text"], time, said["actor"], said["changes"])
+    return Version(said["version"], said["text"], time, said["actor"], said["changes"], said.get("retired"))
 
 
 def person(said: Mapping[str, Any]) -> Person:
@@ -180,5 +195,6 @@ def nothing(said: object) -> None:
 
 def _known(said: Mapping[str, Any]) -> Json:
     fields = {name: said[name] for name in ("id", "text", "user", "agent", "key", "metadata", "version")}
-    times = {name: datetime.fromisoformat(said[name]) for name in ("created", "updated")}
-    return fields | times
+    times = {name: datetime.fromisoformat(said[name]) for name in ("created", "updated", "expires") if said.get(name)}
+    newer = {name: said[name] for name in ("retired", "replaced_by", "conversation", "sources") if name in said}
+    return fields | times | newer

@@ -41,8 +41,8 @@ _BATCH, _BATCH_BYTES = 100, 1 << 20
 """How many memories one request adds, and how long it may be unless a single memory is longer."""
 _MESSAGE_BYTES = COMMAND_LIMIT - (64 << 10)
 """How long the messages of one request may be; the rest of a command is for names."""
-_NAMES = frozenset({"user", "agent", "key", "name", "id"})
-_NEW = ("text", "user", "agent", "key", "metadata", "expected", "created")
+_NAMES = frozenset({"user", "agent", "key", "name", "conversation", "id"})
+_NEW = ("text", "user", "agent", "key", "metadata", "expected", "created", "expires", "conversation")
 
 
 @dataclass(frozen=True, slots=True)
@@ -288,6 +288,16 @@ def update(
 ) -> ClientRequest[Entry]:
     """Change a memory."""
     return make_request("memories.update", models.entry, id=identifier, text=text, metadata=metadata, expected=expected)
+
+
+def retire(identifier: Name, expected: int | None = None) -> ClientRequest[Entry]:
+    """Retire a memory."""
+    return make_request("memories.retire", models.entry, id=identifier, expected=expected)
+
+
+def restore(identifier: Name) -> ClientRequest[Entry]:
+    """Restore a retired memory."""
+    return make_request("memories.restore", models.entry, id=identifier)
 
 
 def delete(identifier: Name) -> ClientRequest[None]:

@@ -81,7 +81,7 @@ class ConversationQuery(RequestModel):
 
 
 class Message(ResultModel, title="Utterance"):
-    """A message. `number` is its place in the conversation, starting with 0."""
+    """A message. `number` is its place in the conversation, starting with 0. An undo may have `withdrawn` it."""
 
     id: str
     role: Role
@@ -89,6 +89,7 @@ class Message(ResultModel, title="Utterance"):
     metadata: Json
     created: Timestamp
     number: int
+    withdrawn: bool = False
 
     @classmethod
     def from_row(cls, row: MessageRow) -> Self:
@@ -100,6 +101,7 @@ class Message(ResultModel, title="Utterance"):
             metadata=parse_metadata(row["metadata"]),
             created=_format_time(row),
             number=row["number"],
+            withdrawn=row.get("withdrawn", False),
         )
 
 

@@ -7,8 +7,9 @@ from itertools import count
 from typing import Final
 
 from mnemolog.domain.aggregates import message
+from mnemolog.domain.erasure.message import LEARNED_AT_ONCE
 from mnemolog.domain.ports.queries import Filter, MessageRow
-from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.service.context import Context
 from mnemolog.service.conversation_models import (
     AddedMessages,
@@ -22,7 +23,7 @@ from mnemolog.service.conversation_models import (
     MessageQuery,
     NewMessages,
 )
-from mnemolog.service.errors import ServiceError, invalid_argument, missing
+from mnemolog.service.errors import ServiceError, invalid_argument, missing, refused
 from mnemolog.service.models import make_part
 from mnemolog.service.ownership import delete_owned, normalize_id
 from mnemolog.service.paging import (
@@ -76,15 +77,21 @@ class Conversations(UseCases):
 
     @use_case()
     async def delete(self, ctx: Context, request: ConversationName) -> None:
-        """Erase a conversation; a long one takes several commands."""
+        """Erase a conversation and what was learned from it; a long one takes several commands."""
         command = message.DeleteConversation(target=_make_target(ctx, request))
         # A repeat gets the time of the first call, and so spares what was said after that was done.
-        begun = (await self.ports.bus.send(ctx, command)).facts[0].time
+        facts = (await self.ports.bus.send(ctx, command)).facts
+        begun = facts[0].time
         for part in count(1):
             oldest = await self.ports.queries.messages(ctx.tenant, _make_filter(command.target), 0, 1)
-            if not oldest or oldest[0]["created"] > begun:
+            if len(facts) < LEARNED_AT_ONCE and (not oldest or oldest[0]["created"] > begun):
                 return
-            await self.ports.bus.send(ctx, command, part=part)
+            (result,) = await self.ports.bus.send_many(ctx, [command], parts=[part])
+            if isinstance(result, Rejected):
+                if result.reason is Reason.NOT_FOUND:
+                    return
+                raise refused(result)
+            facts = result.facts
 
     @use_case()
     async def delete_message(self, ctx: Context, request: MessageId) -> None:

@@ -1,4 +1,4 @@
-"""Add, read, change, erase, list and search memories.
+"""Add, read, change, retire, erase, list and search memories.
 
 `user` is the person whom a memory is about, `agent` the agent that keeps it. A person's credential may omit the user,
 and cannot see other people's memories: their ids seem not to exist.
@@ -11,8 +11,9 @@ from dataclasses import replace
 from typing import Final
 
 from mnemolog.domain.aggregates import memory
+from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireMemory
 from mnemolog.domain.ports.audit import AuditQuestion, NotAsked
-from mnemolog.domain.ports.queries import Filter, MemoryRow
+from mnemolog.domain.ports.queries import Filter, MemoryRow, is_current
 from mnemolog.domain.ports.search import FoundMemory, Ranked, SearchAnswer, SearchQuestion
 from mnemolog.domain.ports.storage import NOT_LOADED, Scope
 from mnemolog.domain.ports.usage import Action
@@ -82,8 +83,18 @@ class Memories(UseCases):
         return Entry.from_row(await self.update_row(ctx, _make_target(request), change))
 
     @use_case()
+    async def retire(self, ctx: Context, request: ExpectedEntry) -> Entry:
+        """Take a memory out of lists and searches. It can be restored until the grace has passed."""
+        return Entry.from_row(await self._change(ctx, RetireMemory(target=_make_target(request))))
+
+    @use_case()
+    async def restore(self, ctx: Context, request: ExpectedEntry) -> Entry:
+        """Bring a retired memory back, unless another one has its key now."""
+        return Entry.from_row(await self._change(ctx, RestoreMemory(target=_make_target(request))))
+
+    @use_case()
     async def delete(self, ctx: Context, request: ExpectedEntry) -> None:
-        """Erase a memory with its history."""
+        """Erase a memory with its history, and those that it has replaced."""
         target = _make_target(request)
         await delete_owned(self.ports, ctx, _NOUN, target.memory, memory.DeleteMemory(target=target))
 
@@ -91,10 +102,10 @@ class Memories(UseCases):
     async def page(self, ctx: Context, request: EntryQuery) -> Entries:
         """List memories by time of creation."""
         user = ctx.principal.resolve_user(request.user)
-        wanted = Filter(agent=request.agent, invoker=user, key=request.key, where=parse_where(request.where))
+        wanted = Filter(request.agent, user, key=request.key, where=parse_where(request.where), retired=request.retired)
         rows, cursor = await read_page(self.ports.queries.memories, ctx.tenant, wanted, request.limit, request.after)
         self.ports.record_usage(ctx, "list", len(rows), agent=request.agent, invoker=user)
-        return Entries(items=[Entry.from_row(row) for row in rows], next=cursor)
+        return Entries(items=[Entry.from_row(self._mark_expired(row)) for row in rows], next=cursor)
 
     @use_case()
     async def search(self, ctx: Context, request: SearchRequest) -> Hits:
@@ -117,13 +128,14 @@ class Memories(UseCases):
         row = await self._load(ctx, normalize_id(request.id, _NOUN))
         facts = (await self.ports.audits.history(AuditQuestion(ctx.tenant, stream=row["id"])))["entries"]
         self.ports.record_usage(ctx, "audit", len(facts), agent=row["agent"], invoker=row["invoker"], stream=row["id"])
-        text, items = "", []
+        fields: Json = {"text": ""}
+        retired, items = None, []
         for fact in facts:
             changes = [one | {"field": _PUBLIC_NAMES.get(one["field"], one["field"])} for one in fact["changes"]]
-            text = next((change["after"] for change in changes if change["field"] == "text"), text)
-            items.append(
-                Version(version=fact["version"] + 1, time=fact["time"], actor=fact["actor"], text=text, changes=changes)
-            )
+            fields |= {change["field"]: change.get("after") for change in changes}
+            retired = {"memory-retired": fields.get("why"), "memory-restored": None}.get(fact["what"], retired)
+            written = {"version": fact["version"] + 1, "time": fact["time"], "actor": fact["actor"]}
+            items.append(Version(**written, text=fields["text"], changes=changes, retired=retired))
         return Versions(items=items)
 
     # ---- in terms of commands and rows, which SAP's format maps by itself --------------------------------------------
@@ -140,15 +152,15 @@ class Memories(UseCases):
     async def get_row(self, ctx: Context, identifier: str) -> MemoryRow:
         """Return a memory."""
         row = await self._load(ctx, normalize_id(identifier, _NOUN))
+        if why := row.get("retired"):
+            raise ServiceError(Reason.NOT_FOUND, f"there is no current memory with this id: it is retired as {why}")
         self.ports.record_usage(ctx, "read", 1, agent=row["agent"], invoker=row["invoker"])
         return row
 
     @use_case()
     async def update_row(self, ctx: Context, target: memory.MemoryTarget, change: memory.MemoryChange) -> MemoryRow:
         """Change a memory, and return it as it is now."""
-        await require_owner(self.ports, ctx, _NOUN, target.memory)
-        await self.ports.bus.send(ctx, memory.UpdateMemory(target=target, parts=(change,)), _NOUN)
-        return await self._load(ctx, target.memory)
+        return await self._change(ctx, memory.UpdateMemory(target=target, parts=(change,)))
 
     @use_case()
     async def slice_rows(self, ctx: Context, part: Slice) -> tuple[Sequence[MemoryRow], int | None]:
@@ -172,11 +184,20 @@ class Memories(UseCases):
         self.ports.record_usage(ctx, "search", len(found), agent=agent, invoker=user, query=query)
         return found
 
+    async def _change(self, ctx: Context, command: memory.UpdateMemory | RetireMemory | RestoreMemory) -> MemoryRow:
+        await require_owner(self.ports, ctx, _NOUN, command.target.memory)
+        await self.ports.bus.send(ctx, command, _NOUN)
+        return await self._load(ctx, command.target.memory)
+
     async def _load(self, ctx: Context, identifier: str) -> MemoryRow:
         row = await self.ports.queries.memory(ctx.tenant, identifier)
         if row is None or not ctx.principal.sees(row["invoker"]):
             raise missing(_NOUN)
-        return row
+        return self._mark_expired(row)
+
+    def _mark_expired(self, row: MemoryRow) -> MemoryRow:
+        """Show an expired memory as retired, whether or not the retention worker has come yet."""
+        return row if row.get("retired") or is_current(row, self.ports.clock()) else {**row, "retired": "expired"}
 
     async def _search_present(self, scope: Scope, request: SearchRequest) -> SearchAnswer:
         """Raises ServiceError if search is unavailable, or if a strict search cannot cover all memories."""

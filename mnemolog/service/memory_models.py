@@ -7,10 +7,11 @@ from typing import Annotated, Any, NotRequired, Self
 from pydantic import Field, model_validator
 from typing_extensions import TypedDict
 
-from mnemolog.domain.ports.queries import MemoryRow
+from mnemolog.domain.aggregates.memory import Why
+from mnemolog.domain.ports.queries import MemoryRow, get_version
 from mnemolog.domain.ports.search import Mode
 from mnemolog.domain.values.rules import BATCH_LIMIT
-from mnemolog.domain.values.schema import Instant, Json
+from mnemolog.domain.values.schema import Expiry, Instant, Json
 from mnemolog.domain.values.times import to_text
 from mnemolog.service.errors import ProblemDetails
 from mnemolog.service.models import (
@@ -42,6 +43,8 @@ class NewEntry(RequestModel):
     text: Text
     metadata: Json | None = None
     created: Instant | None = None
+    expires: Expiry | None = Field(default=None, description="when the memory retires by itself")
+    conversation: Identifier | None = Field(default=None, description="in which it is written; its undo covers it")
 
 
 class NewEntries(RequestModel):
@@ -83,6 +86,7 @@ class EntryQuery(RequestModel):
     agent: AnyAgent = None
     key: Key = None
     where: Where = None
+    retired: bool = Field(default=False, description="retired memories instead of current ones")
     limit: Limit = DEFAULT_LIMIT
     after: Cursor = None
 
@@ -106,7 +110,10 @@ class SearchRequest(RequestModel):
 
 
 class Entry(ResultModel):
-    """A memory. `version` starts with 1 and rises with each write."""
+    """A memory. `version` starts with 1 and rises with each write.
+
+    `retired` says why it is, if it is. A learned memory cites the messages with the ids in `sources`.
+    """
 
     id: str
     text: str
@@ -117,6 +124,11 @@ class Entry(ResultModel):
     created: Timestamp
     updated: Timestamp
     version: int
+    expires: Timestamp | None = None
+    retired: Why | None = None
+    replaced_by: str | None = None
+    conversation: str | None = None
+    sources: tuple[str, ...] = ()
 
     @classmethod
     def from_row(cls, row: MemoryRow, **more: Any) -> Self:
@@ -130,7 +142,12 @@ class Entry(ResultModel):
             metadata=parse_metadata(row["metadata"]),
             created=to_text(row.get("known", row["created"])),
             updated=to_text(row["updated"]),
-            version=max(row["text_version"], row.get("touched", 0)) + 1,
+            version=get_version(row),
+            expires=to_text(expires) if (expires := row.get("expires")) else None,
+            retired=row.get("retired"),
+            replaced_by=row.get("successor"),
+            conversation=row.get("conversation"),
+            sources=tuple(row["learned"]["cites"]) if "learned" in row else (),
             **more,
         )
 
@@ -185,6 +202,7 @@ class Version(ResultModel, title="Past"):
     actor: str | None
     text: str
     changes: list[FieldChange]
+    retired: Why | None = None
 
 
 class Versions(ResultModel):

@@ -19,6 +19,8 @@ HIDDEN = '["hidden"]'
 """The index of what is hidden and not yet erased, by since when."""
 PERSONS = '["persons"]'
 """The index of holds and of erasures under way, of people, in all tenants."""
+UNLEARNED = '["unlearned"]'
+"""The index of messages that wait for the learning worker, in all tenants, by time."""
 POLICIES = '["policies"]'
 """The index of the tenants that have set a policy."""
 
@@ -69,6 +71,36 @@ def titles(tenant: str, agent: str, invoker: str, group: str) -> str:
     return index("titles", tenant, agent, invoker, group)
 
 
+def piece(tenant: str, identifier: str) -> str:
+    """Return the index of the memories that were learned from a piece."""
+    return index("piece", tenant, identifier)
+
+
+def lineage(tenant: str, identifier: str) -> str:
+    """Return the index of the learned memories that replaced one another."""
+    return index("lineage", tenant, identifier)
+
+
+def written_in(tenant: str, conversation: str, slot: int | str = "") -> str:
+    """Return the index of a slot's memories that name a conversation. An update does not say more of their owner."""
+    return index("written-in", tenant, conversation) + str(slot)
+
+
+def undone(tenant: str, undo: str) -> str:
+    """Return the index of the memories and messages that an undo has changed."""
+    return index("undone", tenant, undo)
+
+
+def expiring(tenant: str) -> str:
+    """Return the index of the memories with an expiry that are not yet retired, by that time."""
+    return index("expiring", tenant)
+
+
+def costs(tenant: str) -> str:
+    """Return the index of the first messages of pieces, which have their tokens, by when they were read."""
+    return index("costs", tenant)
+
+
 def space(tenant: str, identifier: str) -> str:
     """Return the key of a space's row."""
     return f"{tenant}/space/{identifier}"
@@ -115,7 +147,7 @@ def traces(tenant: str, *which: str) -> str:
 
 
 def due(kind: str) -> str:
-    """Return the index of sessions by the time when their strategies of this type are to be looked at."""
+    """Return the index of a kind of timer: a strategy of sessions, or "expiry" or "retirement" of memories."""
     return index("due", kind)
 
 

@@ -1,22 +1,32 @@
 """The view of memories: one row each, listed by tenant, agent, invoker, owner and key in order of creation.
 
 The index family `changed` orders an owner's memories by the offset of the fact that last set their text. Its highest
-score tells a search how far the search index must have come.
+score tells a search how far the search index must have come. A retired memory keeps that place and its vector; from
+the lists of "memories" it moves to those of "retired".
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryErased, MemoryUpdated
+from mnemolog.domain.aggregates.memory import (
+    MemoryAdded,
+    MemoryDeleted,
+    MemoryErased,
+    MemoryRestored,
+    MemoryRetired,
+    MemoryUpdated,
+)
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import from_text
-from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore
+from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import waiting
+
+_CURRENT, _RETIRED = keys.prefix("memories"), keys.prefix("retired")
 
 
 def view(fact: Fact) -> Sequence[Op]:
@@ -45,6 +55,8 @@ def view(fact: Fact) -> Sequence[Op]:
                 *places(key, "memories", tenant, agent, invoker, fact.time),
                 *(Rank(key, "key", index, fact.time) for index in named),
                 Rank(key, "changed", keys.index("changed", tenant, agent, invoker), fact.offset),
+                *_record_origin(key, fact, added),
+                *(_set_expiry(key, tenant, added.expires) if added.expires else ()),
             ]
         case MemoryUpdated(content=content, metadata=metadata) as change:
             fields: dict[str, object] = {"updated": fact.time}
@@ -54,7 +66,30 @@ def view(fact: Fact) -> Sequence[Op]:
                 fields |= {"content": content, "text_version": fact.version}
             else:
                 fields["touched"] = fact.version
-            return [Put(key, fields), Rescore(key, "changed", fact.offset)]
+            if change.original:
+                fields["original"] = fact.version
+            return [
+                Put(key, fields),
+                Rescore(key, "changed", fact.offset),
+                *_link_conversation(key, fact, change.conversation),
+                *link_undo(key, fact, change.undo),
+                *(_set_expiry(key, tenant, change.expires) if "expires" in change.model_fields_set else ()),
+            ]
+        case MemoryRetired(why=why, by=successor, undo=undo):
+            return [
+                Put(key, {"retired": why, "successor": successor, "moved": fact.version}),
+                Move(key, _CURRENT, _RETIRED),
+                Unrank(key, "expiring"),
+                Unrank(key, "due") if why == "replaced" else Rank(key, "due", keys.due("retirement"), fact.time),
+                *link_undo(key, fact, undo),
+            ]
+        case MemoryRestored(expires=expires, kept=kept, undo=undo):
+            return [
+                Put(key, {"retired": None, "successor": None, "kept": kept, "moved": fact.version}),
+                Move(key, _RETIRED, _CURRENT),
+                *_set_expiry(key, tenant, expires),
+                *link_undo(key, fact, undo),
+            ]
         case MemoryDeleted():
             return [Drop(key), *waiting(fact, "memory")]
         case MemoryErased(ended=True):
@@ -63,6 +98,39 @@ def view(fact: Fact) -> Sequence[Op]:
             return [Drop(key)]
         case _:
             return []
+
+
+def _record_origin(key: str, fact: Fact, added: MemoryAdded) -> list[Op]:
+    if added.conversation is None:
+        return []
+    ops = [Put(key, {"conversation": added.conversation}), *_link_conversation(key, fact, added.conversation)]
+    if learned := added.learned:
+        ops += [
+            Put(key, {"learned": learned.model_dump()}),
+            Rank(key, "piece", keys.piece(fact.tenant, learned.piece), fact.ordinal),
+            Rank(key, "lineage", keys.lineage(fact.tenant, learned.lineage), fact.ordinal),
+        ]
+    return ops
+
+
+def _link_conversation(key: str, fact: Fact, name: str | None) -> list[Op]:
+    return [Rank(key, f"in/{name}", keys.written_in(fact.tenant, name, fact.slot), fact.time)] if name else []
+
+
+def link_undo(key: str, fact: Fact, undo: str | None) -> list[Op]:
+    """Return the change that lists a row under the undo that has written a fact, if one has."""
+    return [Rank(key, f"undo/{undo}", keys.undone(fact.tenant, undo), fact.time)] if undo else []
+
+
+def _set_expiry(key: str, tenant: str, expires: str | None) -> list[Op]:
+    if expires is None:
+        return [Put(key, {"expires": None}), Unrank(key, "expiring"), Unrank(key, "due")]
+    time = from_text(expires)
+    return [
+        Put(key, {"expires": time}),
+        Rank(key, "expiring", keys.expiring(tenant), time),
+        Rank(key, "due", keys.due("expiry"), time),
+    ]
 
 
 def places(key: str, what: str, tenant: str, agent: str, invoker: str, time: int) -> list[Op]:

@@ -7,11 +7,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mnemolog.domain.aggregates.message import MessageAdded, MessageErased, message_of
+from mnemolog.domain.aggregates.message import (
+    MessageAdded,
+    MessageErased,
+    MessageRead,
+    MessageReinstated,
+    MessageWithdrawn,
+    message_of,
+)
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore
+from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.views import keys
-from mnemolog.projections.views.memories import elsewhere, places, stored
+from mnemolog.projections.views.memories import elsewhere, link_undo, places, stored
 
 UNDATED = 1 << 62
 """The score of a conversation whose newest message may have been erased."""
@@ -19,11 +26,10 @@ UNDATED = 1 << 62
 
 def view(fact: Fact) -> Sequence[Op]:
     """Return what a fact of a message group's stream changes."""
-    tenant = fact.tenant
+    tenant, identifier = fact.tenant, message_of(fact.subject)
+    key = keys.message(tenant, identifier)
     match fact.payload:
         case MessageAdded() as added:
-            identifier = message_of(fact.subject)
-            key = keys.message(tenant, identifier)
             row = {
                 "id": identifier,
                 "agent": added.agent,
@@ -54,7 +60,17 @@ def view(fact: Fact) -> Sequence[Op]:
             # A row is in one index of a family, so each given id needs a family of its own.
             for nth, given in enumerate(dict.fromkeys(one.id for one in added.given or ())):
                 ops.append(Rank(key, f"given/{nth}", keys.answers(tenant, given), fact.time))
+            if added.learn:
+                ops += [Put(key, {"learn": True}), Rank(key, "unlearned", keys.UNLEARNED, fact.time)]
             return ops
+        case MessageRead(piece=piece, tokens=tokens):
+            ops = [Put(key, {"piece": piece}), Unrank(key, "unlearned")]
+            if tokens:
+                ops += [Put(key, {"tokens": tokens}), Rank(key, "costs", keys.costs(tenant), fact.time)]
+            return ops
+        case MessageWithdrawn(undo=undo) | MessageReinstated(undo=undo):
+            fields = {"withdrawn": isinstance(fact.payload, MessageWithdrawn), "undo": undo}
+            return [Put(key, fields), Unrank(key, "unlearned"), *link_undo(key, fact, undo)]
         case MessageErased(took=took, ended=ended):
             conversation = Drop(fact.stream) if ended else Rescore(fact.stream, "recent", UNDATED)
             return [*(Drop(keys.message(tenant, message_of(gone.subject))) for gone in took), conversation]

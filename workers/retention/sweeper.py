@@ -3,7 +3,8 @@
 1. `sweep` expires the records that are older than the tenant's policy allows, counted from their creation. The policy
    is read before each batch, so changes take effect with the next one. Usage records are not facts and are deleted
    directly.
-2. `tick` executes the lifecycle strategies that are due, and erases what was soft-deleted longer ago than the grace.
+2. `tick` executes the lifecycle strategies that are due, retires expired memories, and erases what was soft-deleted or
+   retired longer ago than the grace.
 3. Every proposal has an id made from the sweep's instant and the record. So a second run, two workers at once or a
    crash change nothing. What is done has left the index, so the next run continues where the last one ended.
 4. Batches are small and limited to a rate, and only few are in flight, so that users' commands come in between. The
@@ -22,6 +23,7 @@ from typing import Generic, Literal, NamedTuple, TypeVar
 
 from mnemolog.domain.aggregates import strategy
 from mnemolog.domain.aggregates.maintenance import ExecuteStrategy, ExpireRecord, RecordTarget, TimerTarget
+from mnemolog.domain.aggregates.retirement import ExpiryTarget, RetireExpired
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.erasure.ranges import EraseRange, EraseTarget
 from mnemolog.domain.idempotency import WORKERS
@@ -141,8 +143,11 @@ class Retention:
         report = RetentionReport()
         for partition in range(self._due.partitions):
             for kind in strategy.KINDS:
-                await self._look_at_timers(partition, kind, as_of, report)
-            await self._erase_hidden(partition, as_of - self._rules.grace * SECOND, report)
+                await self._run_timers(partition, kind, as_of, partial(_execute_strategy, kind), report)
+            cutoff = as_of - self._rules.grace * SECOND
+            await self._run_timers(partition, "expiry", as_of, _retire_expired, report)
+            await self._run_timers(partition, "retirement", cutoff, _erase_retired, report)
+            await self._erase_hidden(partition, cutoff, report)
         return report
 
     async def _expire(
@@ -176,18 +181,22 @@ class Retention:
         target = RecordTarget(kind=_KINDS[category], id=record.id, cutoff=cutoff, policy=policy.version)
         return self._envelope(policy.tenant, record.id, ExpireRecord(target=target), "expire", record.id, as_of)
 
-    async def _look_at_timers(
-        self, partition: int, kind: strategy.StrategyKind, as_of: int, report: RetentionReport
+    async def _run_timers(
+        self,
+        partition: int,
+        kind: str,
+        until: int,
+        make_command: Callable[[str, int], Command],
+        report: RetentionReport,
     ) -> None:
+        def propose(timer: DueTimer) -> Envelope:
+            command = make_command(timer.id, until)
+            return self._envelope(timer.tenant, timer.id, command, f"execute {kind}", timer.id, until)
+
         async def page(skip: int, limit: int) -> _Page[DueTimer]:
-            found = await self._due.timers(partition, kind, as_of, skip, limit)
-            return _Page(found, lambda timer: self._execution(timer, kind, as_of))
+            return _Page(await self._due.timers(partition, kind, until, skip, limit), propose)
 
         await self._each(page, lambda timer: (timer.tenant, kind), report)
-
-    def _execution(self, timer: DueTimer, kind: strategy.StrategyKind, as_of: int) -> Envelope:
-        command = ExecuteStrategy(target=TimerTarget(session=timer.session, type=kind, as_of=as_of))
-        return self._envelope(timer.tenant, timer.session, command, f"execute {kind}", timer.session, as_of)
 
     async def _erase_hidden(self, partition: int, cutoff: int, report: RetentionReport) -> None:
         async def page(skip: int, limit: int) -> _Page[Hidden]:
@@ -272,6 +281,18 @@ class Retention:
     def _envelope(self, tenant: str, identifier: str, command: Command, what: str, record: str, as_of: int) -> Envelope:
         name = proposal_id(what, tenant, record, str(as_of))
         return Envelope(name, tenant, ACTOR, slot_in(identifier), self._entropy(32), command)
+
+
+def _execute_strategy(kind: strategy.StrategyKind, session: str, as_of: int) -> Command:
+    return ExecuteStrategy(target=TimerTarget(session=session, type=kind, as_of=as_of))
+
+
+def _retire_expired(memory: str, cutoff: int) -> Command:
+    return RetireExpired(target=ExpiryTarget(memory=memory, cutoff=cutoff))
+
+
+def _erase_retired(memory: str, cutoff: int) -> Command:
+    return EraseRange(target=EraseTarget(kind="memory", id=memory, cutoff=cutoff))
 
 
 def cutoff_of(policy: Policy, category: Category, as_of: int) -> int | None:

@@ -23,6 +23,7 @@ from mnemolog.domain.erasure.owner import ErasedBelow, erased_below, shown
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json, hash_chain
 from mnemolog.domain.ports.audit import NotAsked, OnProgress, silent
+from mnemolog.domain.ports.queries import get_version
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position
 from mnemolog.domain.values.schema import sent
@@ -30,8 +31,8 @@ from mnemolog.domain.values.streams import fact_key, own_id, tenant_of
 from mnemolog.domain.values.times import from_text, to_text
 
 _OWNED = {"agent", "invoker"}
-_TIMES = {"created", "updated"}
-_OF_VIEWS = {"text_version", "touched", "ordinal", "source"}
+_TIMES = {"created", "updated", "expires"}
+_OF_VIEWS = {"text_version", "touched", "moved", "original", "ordinal", "source"}
 
 _INTERNAL = {"hidden", "owner", "person", "erasure", "group"}
 """Rows that track erasures or order conversations: they are no part of a state."""
@@ -79,7 +80,7 @@ class PastRow:
         if isinstance(stored := shown.get("metadata"), str):
             shown["metadata"] = canonical_json.loads(stored)
         if "text_version" in shown:
-            shown["version"] = max(int(shown["text_version"]), int(shown.get("touched", 0))) + 1
+            shown["version"] = get_version(shown)
         return {"kind": self.kind} | {n: v for n, v in shown.items() if "sha256" not in n and n not in _OF_VIEWS}
 
 

@@ -15,7 +15,7 @@ from mnemolog.domain.erasure import ranges
 from mnemolog.domain.erasure.memory import purge_many
 from mnemolog.domain.values.streams import own_id
 
-_MEMORIES, _MEMORY_FACTS = 100, 200
+LEARNED_AT_ONCE, _MEMORY_FACTS = 100, 200
 """What one command erases beside messages, so that it stays within `WORK_LIMIT`."""
 
 
@@ -42,9 +42,9 @@ def delete_conversation(seen: StateReader, case: DecisionContext, command: Delet
     """Erase as much of a conversation as one command may. No message goes before the last learned memory."""
     talk = command.target
     learned = _find_learned(seen, memory.conversation_mark(seen, case.tenant, talk.agent, talk.invoker, talk.group))
-    drafts = purge_many(seen, case, learned[:_MEMORIES], _MEMORY_FACTS, with_source=True)
+    drafts = purge_many(seen, case, learned[:LEARNED_AT_ONCE], _MEMORY_FACTS, with_source=True)
     name = message.group_of(seen, case, talk)
-    if name is not None and len(learned) <= _MEMORIES and (messages := _first_messages(seen, name)):
+    if name is not None and len(learned) <= LEARNED_AT_ONCE and (messages := _first_messages(seen, name)):
         drafts.insert(0, erase_messages(seen, case, name, messages))
     return drafts or message.no_conversation()
 
@@ -85,4 +85,4 @@ def _first_messages(seen: StateReader, name: str) -> list[Sequence[Written]]:
 
 def _find_learned(seen: StateReader, mark: bytes) -> list[str]:
     """Return the streams of the first memories with a mark: one more than a command erases, if there are so many."""
-    return [row.stream for row in seen.owned(mark, _MEMORIES + 1)]
+    return [row.stream for row in seen.owned(mark, LEARNED_AT_ONCE + 1)]

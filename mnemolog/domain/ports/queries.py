@@ -6,10 +6,11 @@ messages is the caller's JSON text, which `contains` filters search.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Generic, Literal, NamedTuple, NotRequired, Protocol, TypedDict, TypeVar
+from typing import Any, Generic, Literal, NamedTuple, NotRequired, Protocol, TypedDict, TypeVar
 
+from mnemolog.domain.aggregates.memory import Why
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.retention import Category
 from mnemolog.domain.ports.storage import Match
@@ -19,10 +20,20 @@ from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.schema import Json
 
 
+class LearnedRow(TypedDict):
+    """Where a memory was learned: the ids of its piece, of the messages that it cites, and of its lineage."""
+
+    piece: str
+    cites: list[str]
+    model: str
+    lineage: str
+
+
 class MemoryRow(TypedDict):
     """A memory. `text_version`: the version that last set its text; `touched`: one that set only its metadata.
 
-    `known`: when it was first known, if it was imported from another system.
+    `known`: when it was first known, if it was imported or learned. `moved`: the version that last retired or restored
+    it; `original`: one that made it what was learned again. The other fields are those of its facts.
     """
 
     id: str
@@ -36,6 +47,24 @@ class MemoryRow(TypedDict):
     touched: NotRequired[int]
     key: NotRequired[str]
     known: NotRequired[int]
+    expires: NotRequired[int | None]
+    retired: NotRequired[Why | None]
+    successor: NotRequired[str | None]
+    kept: NotRequired[bool]
+    moved: NotRequired[int]
+    original: NotRequired[int]
+    conversation: NotRequired[str]
+    learned: NotRequired[LearnedRow]
+
+
+def is_current(memory: Mapping[str, Any], now: int) -> bool:
+    """Tell whether a memory's row is neither retired nor expired at a time (µs)."""
+    return not memory.get("retired") and not 0 < (memory.get("expires") or 0) <= now
+
+
+def get_version(memory: Mapping[str, Any]) -> int:
+    """Return the version of a memory's row as callers know it: the number of its facts."""
+    return int(max(memory["text_version"], memory.get("touched", 0), memory.get("moved", 0))) + 1
 
 
 class GivenRow(TypedDict):
@@ -46,7 +75,11 @@ class GivenRow(TypedDict):
 
 
 class MessageRow(TypedDict):
-    """A message. `said`: when it was said, if it was imported from another system. `name`: its speaker."""
+    """A message. `said`: when it was said, if it was imported from another system. `name`: its speaker.
+
+    `piece`: the one in which a model has read it; None if that failed. `learn`: it is for the learning worker. `undo`:
+    the last one that withdrew or reinstated it.
+    """
 
     id: str
     agent: str
@@ -61,6 +94,10 @@ class MessageRow(TypedDict):
     name: NotRequired[str]
     title: NotRequired[str]
     given: NotRequired[list[GivenRow]]
+    piece: NotRequired[str | None]
+    learn: NotRequired[bool]
+    withdrawn: NotRequired[bool]
+    undo: NotRequired[str]
 
 
 class SpaceRow(TypedDict):
@@ -151,7 +188,7 @@ class Filter:
     """Which memories or messages; None means any. `contains`: exact parts of `content` or `metadata`.
 
     `key` is the key of a memory, and `where` a condition on the metadata. `given`: only messages whose writers were
-    given the memory or message with this id.
+    given the memory or message with this id. `retired`: retired memories instead of current ones; None for both.
     """
 
     agent: str | None = None
@@ -162,6 +199,7 @@ class Filter:
     where: Condition | None = None
     key: str | None = None
     given: str | None = None
+    retired: bool | None = False
 
 
 class PageEnd(NamedTuple):
@@ -227,7 +265,7 @@ class Queries(Protocol):
     """
 
     async def memory(self, tenant: str, identifier: str) -> MemoryRow | None:
-        """Return a memory by its id."""
+        """Return a memory by its id, current or not."""
         ...
 
     async def memories(

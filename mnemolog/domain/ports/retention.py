@@ -30,10 +30,10 @@ class DueRecord(NamedTuple):
 
 
 class DueTimer(NamedTuple):
-    """A session with a lifecycle strategy whose timer is due."""
+    """A session with a due lifecycle strategy, or a memory that has expired or was retired at `due`."""
 
     tenant: str
-    session: str
+    id: str
     due: int
 
 
@@ -82,7 +82,7 @@ class Due(Protocol):
         ...
 
     async def timers(self, partition: int, kind: str, until: int, skip: int, limit: int) -> Sequence[DueTimer]:
-        """Return the sessions with a timer of this type that is due at a time."""
+        """Return the sessions or memories with a timer of this type that is due at a time."""
         ...
 
     async def extractions(self, partition: int, skip: int, limit: int) -> Sequence[DueExtraction]:

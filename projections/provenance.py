@@ -1,0 +1,117 @@
+"""Find memories by where they came from, and what learning and undo need to know beside that."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple, cast
+
+from mnemolog.domain.erasure.owner import shown
+from mnemolog.domain.ports.queries import MemoryRow, MessageRow
+from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
+from mnemolog.domain.values.streams import tenant_of
+from mnemolog.projections.owned import Place, Source, find_agents, merge_pages
+from mnemolog.projections.views import keys
+from mnemolog.projections.views.erasures import erased_owners
+
+_PAGE = 500
+
+
+class WaitingConversation(NamedTuple):
+    """A conversation with messages for the learning worker."""
+
+    tenant: str
+    agent: str
+    user: str
+    name: str
+
+
+class Provenance:
+    """Reads the indexes of pieces, lineages, conversations and undos. Retired memories are included."""
+
+    def __init__(self, store: Store, partitions: int = 1) -> None:
+        self._store = store
+        self.partitions = partitions
+
+    async def find_learned(self, tenant: str, message: MessageRow) -> Sequence[MemoryRow]:
+        """Return the memories of a message's piece: those that are erased with it."""
+        piece = message.get("piece")
+        return await self._read_memories(tenant, piece, keys.piece(tenant, piece)) if piece else []
+
+    async def find_lineage(self, tenant: str, memory: MemoryRow) -> Sequence[MemoryRow]:
+        """Return the members of a memory's lineage, oldest first; none if it was not learned."""
+        lineage = memory["learned"]["lineage"] if "learned" in memory else None
+        return await self._read_memories(tenant, lineage, keys.lineage(tenant, lineage)) if lineage else []
+
+    async def find_predecessors(self, tenant: str, memory: MemoryRow) -> Sequence[MemoryRow]:
+        """Return what a memory has replaced, newest first: those that are erased with it."""
+        found = [memory]
+        for row in reversed(await self.find_lineage(tenant, memory)):
+            if row.get("retired") == "replaced" and row.get("successor") == found[-1]["id"]:
+                found.append(row)
+        return found[1:]
+
+    async def find_outdated(self, tenant: str, messages: Iterable[MessageRow]) -> set[str]:
+        """Return the ids of messages that a retired memory cites, from the pieces of these messages."""
+        pieces = {row.get("piece"): row for row in messages}
+        learned = [memory for row in pieces.values() for memory in await self.find_learned(tenant, row)]
+        return {cited for memory in learned if memory.get("retired") for cited in memory["learned"]["cites"]}
+
+    async def find_slots(self, tenant: str, user: str, agent: str | None) -> set[int]:
+        """Return the slots of a person's memories and messages."""
+        if agent is not None:
+            return {slot_of(tenant, agent, user)}
+        return {
+            slot_of(tenant, *source.owner)
+            for what in ("memories", "retired", "messages")
+            for source in await find_agents(self._store, self.partitions, what, tenant, user)
+            if source.owner
+        }
+
+    async def find_written_in(
+        self, tenant: str, conversation: str, user: str | None, agent: str | None
+    ) -> Sequence[MemoryRow]:
+        """Return the memories that were learned or written in conversations of this name; None means anybody's."""
+        if user is None:
+            stem = keys.written_in(tenant, conversation)
+            partitions = range(self.partitions)
+            sources = [Source(one, name) for one in partitions for name, _ in await self._store.names(one, stem)]
+        else:
+            sources = [
+                Source(partition_of(slot, self.partitions), keys.written_in(tenant, conversation, slot))
+                for slot in await self.find_slots(tenant, user, agent)
+            ]
+        rows = cast("Sequence[MemoryRow]", await self._read(tenant, sources))
+        return [row for row in rows if user in {None, row["invoker"]} and agent in {None, row["agent"]}]
+
+    async def find_undone(self, tenant: str, undo: str) -> tuple[Sequence[MemoryRow], Sequence[MessageRow]]:
+        """Return the memories and the messages that an undo has changed."""
+        rows = await self._read(tenant, self._everywhere(keys.undone(tenant, undo)))
+        memories, messages = [row for row in rows if "role" not in row], [row for row in rows if "role" in row]
+        return cast("Sequence[MemoryRow]", memories), cast("Sequence[MessageRow]", messages)
+
+    async def find_waiting(self, partition: int, before: int) -> Sequence[WaitingConversation]:
+        """Return the conversations with a message that has waited for the worker since before a time (µs)."""
+        found: dict[WaitingConversation, None] = {}
+        after: Place = (before, "")
+        while page := await self._store.page(partition, keys.UNLEARNED, limit=_PAGE, newest_first=True, after=after):
+            for _, key, row in page:
+                found[WaitingConversation(tenant_of(key), row["agent"], row["invoker"], row["group"])] = None
+            after = page[-1][:2]
+        return list(reversed(found))
+
+    async def read_costs(self, tenant: str, since: int) -> Sequence[tuple[int, str, int]]:
+        """Return time, first message and tokens of the pieces that were read since a time (µs)."""
+        entries = await merge_pages(self._store, self._everywhere(keys.costs(tenant)), after=(since, ""))
+        return [(time, key, row["tokens"]) for time, key, row in entries]
+
+    def _everywhere(self, index: str) -> Sequence[Source]:
+        return [Source(partition, index) for partition in range(self.partitions)]
+
+    async def _read_memories(self, tenant: str, beside: str, index: str) -> Sequence[MemoryRow]:
+        source = Source(partition_of(slot_in(beside), self.partitions), index)
+        return cast("Sequence[MemoryRow]", await self._read(tenant, [source]))
+
+    async def _read(self, tenant: str, sources: Sequence[Source]) -> Sequence[Row]:
+        hidden = await erased_owners(self._store, sorted({source.partition for source in sources}), tenant)
+        return [row for _, _, row in await merge_pages(self._store, sources) if "id" in row and shown(row, hidden)]
