@@ -3,7 +3,7 @@
 1. If a client accepts `text/event-stream`, it gets server-sent events. Each id is a cursor: after a lost connection,
    the client sends the last one in `Last-Event-ID`, as browsers do automatically, and misses nothing. Erasures are
    always sent, whatever the filter, so that copies can be deleted.
-2. Such a response ends after a minute and the client reconnects, so a revoked credential gets no more events.
+2. Such a response ends after a minute, and the client reconnects. It ends at once if the credential is revoked.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
+import threading
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -189,11 +189,13 @@ async def test_a_scope_without_memories_waits_for_nothing() -> None:
 
 @told
 async def test_a_model_that_takes_longer_than_the_wait_is_unavailable() -> None:
-    """The caller is told so in time."""
+    """The caller is told so while the model is still at work."""
+    told, finished = threading.Event(), threading.Event()
 
     class Slow(Directions):
         def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
-            time.sleep(0.5)
+            told.wait(60)
+            finished.set()
             return super().embed(texts)
 
     bench = Bench()
@@ -203,10 +205,10 @@ async def test_a_model_that_takes_longer_than_the_wait_is_unavailable() -> None:
         return True
 
     made = ScopedSearch(bench.store, bench.vectors, Slow(), indexed, wait=0.05)
-    began = time.monotonic()
     with pytest.raises(Unavailable):
         await made.search(SCOPE, "0", 0.0, 5)
-    assert time.monotonic() - began < 0.4
+    assert not finished.is_set()
+    told.set()
 
 
 # ---- indexing --------------------------------------------------------------------------------------------------------
