@@ -20,7 +20,7 @@ from mnemolog.projections.qdrant_index.migration import IndexedModel, Migrated, 
 from mnemolog.projections.qdrant_index.recall import recalls
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.runtime.distributed.clients import app_name, cluster, store
-from mnemolog.runtime.distributed.qdrant import connected
+from mnemolog.runtime.distributed.qdrant import connected, describe_collection
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.search.model import load_embedder, load_indexed
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
@@ -56,7 +56,7 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
 
 async def _model(settings: Settings, name: str, client: AsyncQdrantClient) -> IndexedModel:
     embedder = load_embedder(replace(settings, model=name))
-    wanted = Collection(app_name(settings), embedder.model, embedder.dimension)
+    wanted = describe_collection(settings, embedder)
     return IndexedModel(embedder, await as_made(client, wanted))
 
 
@@ -119,7 +119,7 @@ async def measure_recall(settings: Settings, options: argparse.Namespace) -> int
     client = connected(settings)
     try:
         embedder = load_indexed(settings, await models_in(client, app_name(settings)))
-        collection = Collection(app_name(settings), embedder.model, embedder.dimension)
+        collection = describe_collection(settings, embedder)
         found = await recalls(client, await as_made(client, collection), samples=options.samples)
     finally:
         await client.close()

@@ -11,8 +11,9 @@ import hashlib
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Any, NamedTuple
+from typing import Any
 
 from qdrant_client import AsyncQdrantClient, models
 from qdrant_client.common.client_exceptions import QdrantException
@@ -34,12 +35,16 @@ class Missing(Unavailable):
     """The collection does not exist."""
 
 
-class Collection(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Collection:
     """The collection of one deployment and embedding model."""
 
     app: str
     model: str
     dimension: int
+    shards: int = field(default=0, compare=False)
+    replicas: int = field(default=0, compare=False)
+    """Both count only when it is created; 0 is the server's default."""
 
     @property
     def name(self) -> str:
@@ -55,8 +60,9 @@ class Collection(NamedTuple):
 
 def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: Any) -> AsyncQdrantClient:
     """Return a client that waits `seconds` for an answer. Nothing is sent yet. `options` are passed to httpx."""
+    port = 443 if url.lower().startswith("https://") else 6333  # unless the URL names one
     # The client's own version check prints from a thread; `ensure` checks the version instead.
-    return AsyncQdrantClient(url=url, api_key=key, timeout=seconds, check_compatibility=False, **options)
+    return AsyncQdrantClient(url=url, port=port, api_key=key, timeout=seconds, check_compatibility=False, **options)
 
 
 @contextmanager
@@ -191,6 +197,8 @@ async def _create(client: AsyncQdrantClient, wanted: Collection) -> None:
             await client.create_collection(
                 wanted.name,
                 vectors_config=models.VectorParams(size=wanted.dimension, distance=models.Distance.COSINE),
+                shard_number=wanted.shards or None,
+                replication_factor=wanted.replicas or None,
                 optimizers_config=_VACUUM,
                 metadata={"model": wanted.model, "dimension": wanted.dimension},
             )
@@ -198,12 +206,12 @@ async def _create(client: AsyncQdrantClient, wanted: Collection) -> None:
         if error.status_code != HTTPStatus.CONFLICT:
             raise
     keyword, whole = models.KeywordIndexType.KEYWORD, models.IntegerIndexType.INTEGER
-    for field, schema in (
+    for name, schema in (
         (TENANT, models.KeywordIndexParams(type=keyword, is_tenant=True)),
         (OWNER, models.KeywordIndexParams(type=keyword)),
         (GONE, models.IntegerIndexParams(type=whole, range=True, lookup=False)),
     ):
-        completed(await client.create_payload_index(wanted.name, field, schema, wait=True))
+        completed(await client.create_payload_index(wanted.name, name, schema, wait=True))
 
 
 def _new_enough(version: str) -> None:

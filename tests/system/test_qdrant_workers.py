@@ -270,7 +270,7 @@ def test_a_migration_leaves_searches_right_on_gateways_of_either_model(deploymen
     assert migrated.returncode == 0, migrated.stderr
     assert "the new index is in use" in migrated.stdout
     assert not wrong, wrong[:3]
-    assert "counts already" in deployment.operate("vectors", "migrate", "--model", model).stdout
+    assert "is the current model already" in deployment.operate("vectors", "migrate", "--model", model).stdout
     deployment.spread(deployment.start_worker(model=model))
     more = {"qdrant": deployment.qdrant.url, "model": model, "search_wait": "60"}
     with gateway(deployment.base / "new", deployment.cluster, deployment.redis.url, "--no-auth", **more) as newcomer:

@@ -32,8 +32,6 @@ from mnemolog.runtime.search.model import Loading, load_indexed
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import qdrant_options
 
-MonitoredWork = Callable[[PartitionHealth], Awaitable[None]]
-
 _log = logging.getLogger(__name__)
 _RETRY = 0.5
 _PAUSE = 5.0
@@ -52,9 +50,16 @@ def connected(settings: Settings, seconds: float = _WRITE_SECONDS) -> AsyncQdran
     return connect(settings.qdrant, settings.qdrant_key or None, seconds=round(seconds) or 1, **options)
 
 
+def describe_collection(settings: Settings, embedder: Embedder) -> Collection:
+    """Return the deployment's collection for a model."""
+    return Collection(
+        app_name(settings), embedder.model, embedder.dimension, settings.qdrant_shards, settings.qdrant_replicas
+    )
+
+
 def open_vectors(settings: Settings, embedder: Embedder, seconds: float = _WRITE_SECONDS) -> Vectors:
     """Return the index in the settings for the embedder's model. It does not connect yet."""
-    collection = Collection(app_name(settings), embedder.model, embedder.dimension)
+    collection = describe_collection(settings, embedder)
     exact_up_to = math.inf if settings.search_exact else EXACT_UP_TO
     return QdrantVectors(connected(settings, seconds), collection, exact_up_to=exact_up_to)
 
@@ -156,6 +161,7 @@ class Searching:
     def __init__(self, loading: Loading) -> None:
         """Does not load anything yet."""
         self.loading = loading
+        self._outage = ""
 
     def start(self) -> None:
         """Start loading the model."""
@@ -166,8 +172,19 @@ class Searching:
         return self.loading.trouble()
 
     def behind(self) -> str:
-        """Return an empty text: the workers report themselves how far they are behind."""
-        return ""
+        """Return why Qdrant cannot be used, or "". The gateway stays ready: all but search by meaning works."""
+        return self._outage
+
+    async def probe(self) -> None:
+        """Ask Qdrant every few seconds, until cancelled, so that no health check waits for it."""
+        while True:
+            try:
+                if self.loading.ready:
+                    await self.loading.checkpoint(0)
+                self._outage = ""
+            except Unavailable as error:
+                self._outage = str(error)
+            await asyncio.sleep(_PAUSE if self.loading.ready else _RETRY)
 
     async def indexed(self, partition: int, offset: int, seconds: float) -> bool:
         """Wait until the workers have indexed a fact offset; return whether they have. Raises Unavailable."""
@@ -193,7 +210,9 @@ async def searching(settings: Settings) -> AsyncIterator[Searching]:
 
     made = Searching(Loading(load, opened))
     made.start()
+    probing = asyncio.create_task(made.probe(), name="mnemolog-qdrant-probe")
     try:
         yield made
     finally:
+        probing.cancel()
         await made.loading.close()
