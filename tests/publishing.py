@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import TypedDict
 
 
@@ -23,3 +24,10 @@ class InSession(InSpace):
     """A session in a user's space."""
 
     session_id: str
+
+
+def inbox_event(identifier, *, user="ann", text="likes tea", **attributes):
+    """Return the value of a record for the inbox, written without our code."""
+    data = {"target": {"agent": "assistant", "invoker": user}, "parts": [{"content": text}]}
+    event = {"specversion": "1.0", "id": identifier, "type": "memory.add-memory.v1", "source": "agent/planner"}
+    return json.dumps(event | {"tenant": "acme", "data": data} | attributes).encode()

@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from mnemolog.domain.catalogue import COMMANDS, FACTS
+from mnemolog.domain.cloud_event import CommandEvent
 from mnemolog.domain.codec import command_headers, command_value
 from mnemolog.domain.integrity.signatures import (
     ALGORITHM,
@@ -179,8 +180,12 @@ def _messages() -> Schema:
     found["outcome"] = {"payload": {"$ref": "#/components/schemas/Outcome"}, "summary": "what became of a command"}
     found["dead-letter"] = {
         "payload": {"$ref": "#/components/schemas/DeadLetter"},
-        "summary": "a record that could not be read: where it lies and why, never its value",
+        "summary": "an unreadable or refused record: where it lies and why, never its value",
     }
+    event = CommandEvent.model_json_schema()
+    event["properties"]["data"] = event.pop("$defs")["Data"]
+    event["required"].append("tenant")
+    found["event"] = {"payload": event, "summary": "a command as a CloudEvent, under any key"}
     found["usage"] = {
         "payload": {"$ref": "#/components/schemas/Usage"},
         "summary": "reads of one kind within an hour; it rolls, and the newest under its key counts",
@@ -239,6 +244,7 @@ def _channel(topic: str) -> Schema:
     (declared,) = (one for one in TOPICS if one.name == topic)
     carried: Mapping[str, Sequence[str]] = {
         "memory.commands": list(COMMANDS),
+        "memory.inbox": ["event"],
         "memory.facts": list(FACTS),
         "memory.outcomes": ["outcome"],
         "memory.usage": ["usage"],
@@ -268,6 +274,7 @@ def _operations() -> Schema:
 
     return {
         "publishCommands": one("send", "commands", "An agent publishes a command to partition slot % N."),
+        "publishEvents": one("send", "inbox", "An agent publishes a command to any partition."),
         "hearOutcomes": one("receive", "outcomes", "An agent hears what became of its commands, read committed."),
         "readFacts": one("receive", "facts", "A projection or an auditor reads what happened, read committed."),
         "readUsage": one("receive", "usage", "An auditor reads who read what."),
@@ -309,7 +316,7 @@ def _outcome() -> Schema:
 
 def _dead_letter() -> Schema:
     return {
-        "description": "The key is topic@partition@epoch:offset of the record.",
+        "description": "The key is topic@partition@epoch:offset of the record; for the inbox, topic@partition@offset.",
         "type": "object",
         "properties": {"reason": _TEXT},
         "required": ["reason"],

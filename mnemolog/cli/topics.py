@@ -7,6 +7,7 @@
 4. All topics have the same number of partitions, because related records have the same partition number in each.
 
 `mnemolog topics repartition`: copy the log to new topics with another number of partitions (docs/growing.md).
+`mnemolog topics dead-letters`: print which records were refused, and why.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import json
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -25,17 +27,21 @@ from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.errors import KafkaError, for_code
 
 from mnemolog.audit.transfer.copying import PartitionedLog, move
-from mnemolog.cli.terminal.options import as_json, sub, verbs
+from mnemolog.cli.terminal.options import as_json, count, sub, verbs
 from mnemolog.domain.ports.usage import UsageWanted
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
+from mnemolog.domain.values.times import to_text
+from mnemolog.domain.values.topics import DEAD_LETTERS
 from mnemolog.runtime.distributed.clients import cluster
 from mnemolog.runtime.distributed.topic_settings import IN_SYNC, TopicSpec, advice, differences, wanted
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.workers.inbox.offsets import wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_topics import ExistingTopic, found
+from mnemolog.workers.log.kafka_tail import tail_topic
+from mnemolog.workers.log.kafka_topics import ExistingTopic, found, inspect
 from mnemolog.workers.usage.kafka import KafkaUsage
 
 _EXISTS = 36
@@ -157,6 +163,19 @@ def _shown(topic: TopicSpec, there: ExistingTopic | None) -> dict[str, Any]:
     }
 
 
+async def _print_dead_letters(where: Cluster, options: argparse.Namespace) -> int:
+    await inspect(where, frozenset({DEAD_LETTERS}))
+    async with aclosing(tail_topic(where, DEAD_LETTERS, options.last)) as pages:
+        for record in await anext(pages):
+            letter = {
+                "time": to_text(record.timestamp * 1_000),
+                "record": record.key.decode(),
+                **json.loads(record.value),
+            }
+            sys.stdout.write((json.dumps(letter) if options.json else "  ".join(letter.values())) + "\n")
+    return 0
+
+
 def repartition(settings: Settings, options: argparse.Namespace) -> int:
     """Copy the log to new topics; return the exit code."""
     fresh = replace(settings, partitions=_number(options.to_partitions), topic_prefix=options.to_prefix)
@@ -193,6 +212,7 @@ async def _moved(old: Cluster, new: Cluster) -> tuple[int, int]:
         with Bar() as bar:
             await source.start()
             await target.start()
+            await wait_forwarded(old, 0)  # the inbox is not copied
             facts = await move(PartitionedLog(source, old.partitions), PartitionedLog(target, new.partitions), bar.tell)
             records = await before.records(UsageWanted())
             await after.write(records)
@@ -209,11 +229,14 @@ def add_topics(parser: argparse.ArgumentParser) -> None:
     create = sub(group, "create", "create missing topics; existing ones are never changed")
     check = sub(group, "check", "compare the cluster with the declaration; exit code 1 if anything differs")
     show = sub(group, "show", "print the topics in the cluster, with their effective settings")
-    for command, verb in ((create, "create"), (check, "check"), (show, "show")):
+    letters = sub(group, "dead-letters", "print the newest records that were refused: their place and the reason")
+    letters.add_argument("--last", type=count, default=20, metavar="N", help="how many (default 20)")
+    for command, verb in ((create, "create"), (check, "check"), (show, "show"), (letters, "dead-letters")):
         command.add_argument("--kafka", metavar="SERVERS", help="bootstrap servers, host:port, separated by commas")
         command.add_argument("--partitions", metavar="N", help="partitions of every topic, a power of two")
         command.add_argument("--config", metavar="FILE", type=Path, help="a TOML file of settings")
         command.set_defaults(run=_run_topics, verb=verb, replication=0, min_insync=0, json=False)
+    letters.set_defaults(run=lambda settings, options: asyncio.run(_print_dead_letters(cluster(settings), options)))
     move = sub(
         group,
         "repartition",
@@ -237,7 +260,7 @@ def add_topics(parser: argparse.ArgumentParser) -> None:
             metavar="SETTING",
             help="a setting that a managed service does not let you choose, such as compression.type; may be repeated",
         )
-    for command in (check, show):
+    for command in (check, show, letters):
         as_json(command)
 
 

@@ -10,7 +10,7 @@ from mnemolog.runtime.settings.settings import Settings
 
 def add_worker(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog worker`."""
-    roles = ["sequencer", "projector", "vectors", "retention", "extraction", "audit", "all"]
+    roles = ["router", "sequencer", "projector", "vectors", "retention", "extraction", "audit", "all"]
     parser.add_argument("role", choices=roles, help="what this process does")
     common(parser)
     parser.set_defaults(run=_run_worker)

@@ -42,15 +42,17 @@ class CommandEvent(BaseModel):
     specversion: Literal["1.0"]
     id: str = Field(min_length=1, max_length=ID_LIMIT, description="the idempotency key of this command")
     type: str = Field(description="a command's type, such as memory.add-memory.v1")
-    source: str = Field(min_length=1, description="who sends it; kept nowhere, the actor is the credential's")
+    source: str = Field(min_length=1, description="who sends it; not kept over HTTP, the actor on the inbox")
     datacontenttype: Literal["application/json"] = "application/json"
-    tenant: str | None = Field(default=None, max_length=TENANT_LIMIT, description="compared with the credential's")
+    tenant: str | None = Field(
+        default=None, max_length=TENANT_LIMIT, description="over HTTP the credential's; required on the inbox"
+    )
     traceparent: str | None = None
     data: Data
 
 
-def read(document: object) -> tuple[CommandEvent, Command]:
-    """Return an event and its command. Raises Malformed; its text repeats only the name of an unknown field."""
+def read(document: object, *, named: bool = True) -> tuple[CommandEvent, Command]:
+    """Return an event and its command. Raises Malformed; only if `named`, its text names an unknown field."""
     try:
         event = CommandEvent.model_validate(document)
         kind = COMMANDS.get(event.type)
@@ -59,7 +61,7 @@ def read(document: object) -> tuple[CommandEvent, Command]:
             raise Malformed(message)
         command = kind.model_validate({"target": event.data.target, "parts": event.data.parts})
     except ValidationError as error:
-        raise Malformed(explain(error, named=True)) from None
+        raise Malformed(explain(error, named=named)) from None
     return event, command
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
-import pkgutil
 import random
 import sqlite3
 from collections.abc import Callable, Iterator
@@ -13,7 +11,6 @@ from typing import Any
 
 import pytest
 
-import mnemolog.domain
 from mnemolog.domain.aggregates.state import (
     Acceptance,
     AccessState,
@@ -396,16 +393,8 @@ def test_a_file_is_pruned_now_and_then(database: sqlite3.Connection) -> None:
         assert min(n // 2 + 1, 120) <= len(there) <= 120 + 120 // 40
 
 
-def test_the_fingerprint_covers_every_module_of_the_domain() -> None:
-    """Also those in folders of folders: a snapshot made by other rules would be trusted otherwise."""
-    modules = pkgutil.walk_packages(mnemolog.domain.__path__, "mnemolog.domain.")
-    files = {Path(str(importlib.import_module(module.name).__file__)).resolve() for module in modules}
-    assert files
-    assert files <= {path.resolve() for path in snapshot_sqlite.folding_code()}
-
-
-@pytest.mark.parametrize("other", ["code", "rules"])
-def test_a_file_of_other_code_or_rules_is_cleared(
+@pytest.mark.parametrize("other", ["version", "rules"])
+def test_a_file_of_another_version_or_other_rules_is_cleared(
     database: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, other: str
 ) -> None:
     """Its state is not trusted, nor the window that was pruned by other rules; with it goes the key of its marks."""
@@ -413,8 +402,8 @@ def test_a_file_of_other_code_or_rules_is_cleared(
     save(snapshot, slots={5: Slot(3, 9)})
     key = snapshot.start()[0]
     assert SqliteSnapshot(database, RULES).start() == (key, 42, Position(1, 17), "last-command")
-    if other == "code":
-        monkeypatch.setattr(snapshot_sqlite, "fingerprint", lambda: b"another")
+    if other == "version":
+        monkeypatch.setattr(snapshot_sqlite, "VERSION", snapshot_sqlite.VERSION + 1)
     again = SqliteSnapshot(database, Rules(window_size=4) if other == "rules" else RULES)
     assert again.start()[1:] == (0, START, "")
     assert again.start()[0] != key

@@ -19,7 +19,7 @@ from tests.killing.matrix import ACTS, NEEDS_QDRANT, strike
 from tests.killing.processes import Deployment
 from tests.servers_redis import RedisServer
 
-_ROLES = ("sequencer", "projector")
+_ROLES = ("router", "sequencer", "projector")
 
 
 def main() -> int:

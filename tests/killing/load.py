@@ -1,4 +1,4 @@
-"""Load on a deployment: agents that publish to the topics, and clients of both gateways.
+"""Load on a deployment: agents that publish commands and to the inbox, and clients of both gateways.
 
 Each remembers what was acknowledged, and repeats under the same id whatever was not.
 """
@@ -16,17 +16,20 @@ from collections.abc import Callable
 from typing import Self
 
 import httpx
+from kafka import KafkaProducer
 
 from mnemolog.domain.codec import Envelope, decode_outcome, encode_command
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.ids import partition_of, slot_in
+from mnemolog.domain.values.ids import command_id, partition_of, slot_in
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id
+from mnemolog.domain.values.topics import INBOX
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests import wishes
+from tests.publishing import inbox_event
 
 TENANT = "agents"
 _PATIENCE = 120.0
@@ -48,8 +51,9 @@ class Load:
         self.failures: list[str] = []
         self.published = 0
         self._stopping = threading.Event()
-        self._ready = threading.Event()
+        self._ready, self._inbox_filled = threading.Event(), threading.Event()
         self._threads = [threading.Thread(target=lambda: self._guard(lambda: asyncio.run(self._agents())))]
+        self._threads.append(threading.Thread(target=self._guard, args=[self._fill_inbox]))
         self._threads += [
             threading.Thread(target=self._guard, args=[lambda n=n: self._client(n)]) for n in range(_CLIENTS)
         ]
@@ -106,6 +110,7 @@ class Load:
                 due += _TICK
                 await asyncio.sleep(max(0.0, due - time.monotonic()))
             await asyncio.gather(*sending)
+            await self._until(self._inbox_filled.is_set, "the inbox does not take its records")
             await self._until(
                 lambda: len(self.acknowledged) + len(self.refused) >= len(self.said), "outcomes are missing"
             )
@@ -169,6 +174,20 @@ class Load:
                     self.refused[record.key] = outcome.result.detail
             if heard:
                 self.lately[partition] = time.monotonic()
+
+    def _fill_inbox(self) -> None:
+        """Publish numbered memories, keyed by their person, with a producer's default settings."""
+        run = uuid.uuid4().hex
+        with contextlib.closing(KafkaProducer(bootstrap_servers=self._cluster.servers.split(","))) as producer:
+            for number in itertools.count():
+                if self._stopping.wait(4 / self._rate):
+                    break
+                user, key = f"{run} {number % 13}", f"{run} {number}"
+                self.said[command_id(TENANT, "inbox", key)] = str(number)
+                event = inbox_event(key, user=user, text=str(number), tenant=TENANT, source="inbox")
+                producer.send(self._cluster.topic(INBOX), event, user.encode())
+            producer.flush()
+        self._inbox_filled.set()
 
     # ---- clients of the gateways -------------------------------------------------------------------------------------
 

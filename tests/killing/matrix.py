@@ -23,6 +23,11 @@ def sequencer(deployment: Deployment, load: Load) -> float:
     return _killed(deployment, load, deployment.holder("sequencer"))
 
 
+def router(deployment: Deployment, load: Load) -> float:
+    """Kill the router that has the most partitions."""
+    return _killed(deployment, load, deployment.holder("router"))
+
+
 def projector(deployment: Deployment, load: Load) -> float:
     """Kill the projector that has the most partitions."""
     return _killed(deployment, load, deployment.holder("projector"))
@@ -126,7 +131,7 @@ def _well(node: Node, code: int) -> None:
 
 
 ACTS: dict[str, Act] = {
-    act.__name__: act for act in (sequencer, projector, vectors, gateway, freeze, kafka, redis, qdrant, rolling)
+    act.__name__: act for act in (sequencer, router, projector, vectors, gateway, freeze, kafka, redis, qdrant, rolling)
 }
 NEEDS_QDRANT = frozenset({"vectors", "qdrant"})
 

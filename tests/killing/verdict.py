@@ -43,6 +43,7 @@ async def verdict(deployment: Deployment, load: Load) -> int:
         await log.close()
     _whole(facts)
     _kept(facts, load)
+    _check_inbox_order(facts)
     if deployment.qdrant is not None:
         await _same_vectors(deployment.qdrant.url, deployment.app, texts)
     return len(facts)
@@ -70,6 +71,16 @@ def _whole(facts: list[Fact]) -> None:
     for (command, count), indexes in commands.items():
         assert indexes == list(range(count)), f"command {command} has the facts {indexes} of {count}"
     assert len(commands) == len({command for command, _ in commands}), "a command was decided twice"
+
+
+def _check_inbox_order(facts: list[Fact]) -> None:
+    by_key = defaultdict(list)
+    for fact in facts:
+        if fact.actor == "inbox":
+            by_key[fact.payload.invoker].append(int(fact.payload.content))
+    assert by_key, "nothing came through the inbox"
+    for key, numbers in by_key.items():
+        assert numbers == sorted(set(numbers)), f"{key}: {numbers}"
 
 
 def _kept(facts: list[Fact], load: Load) -> None:

@@ -22,14 +22,16 @@ def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterat
     """Return two processes of each role and two gateways on four partitions; with Qdrant where one can be killed."""
     redis, qdrant = RedisServer(), qdrants.killable()
     folder = tmp_path_factory.mktemp("killing")
-    with Deployment(kafka, redis, folder, ("sequencer", "projector"), qdrant) as running:
+    with Deployment(kafka, redis, folder, ("router", "sequencer", "projector"), qdrant) as running:
         yield running
     redis.remove()
     if qdrant is not None:
         qdrant.remove()
 
 
-@pytest.mark.parametrize("kind", ["sequencer", "projector", "vectors", "gateway", "freeze", "redis", "qdrant"])
+@pytest.mark.parametrize(
+    "kind", ["router", "sequencer", "projector", "vectors", "gateway", "freeze", "redis", "qdrant"]
+)
 def test_guarantee_9_a_process_killed_frozen_or_restarted_under_load_loses_and_doubles_nothing(
     deployment: Deployment, kind: str, record_property: Callable[[str, object], None]
 ) -> None:

@@ -11,7 +11,7 @@ import pytest
 from deploy.stack.kafka import Broker, CannotStart
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import COMMANDS
-from mnemolog.workers.hosting import assignment
+from mnemolog.workers.hosting import membership
 from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.log import kafka_transaction
 from mnemolog.workers.log.kafka_cluster import Cluster
@@ -45,7 +45,7 @@ def test_who_cannot_take_a_partition_names_the_setting(alone: Cluster, monkeypat
 
 def test_who_gets_no_share_names_the_setting(alone: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """So it would for the group's."""
-    monkeypatch.setattr(assignment, "_PATIENCE", _PATIENCE)
+    monkeypatch.setattr(membership, "_PATIENCE", _PATIENCE)
 
     async def work(partition: int) -> None:
         pytest.fail(f"partition {partition} was shared out")

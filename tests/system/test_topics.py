@@ -134,7 +134,7 @@ def test_check_compares_replicas_if_asked(kafka: Kafka, prefix: str) -> None:
     assert kafka.command("check", partitions=1, prefix=prefix)[0] == 0
     code, said = kafka.command("check", partitions=1, prefix=prefix, replication=3, min_insync=2)
     assert code == 1
-    assert said.count("has 1 replicas, expected 3") == said.count("min.insync.replicas is 1, expected 2") == 5
+    assert said.count("has 1 replicas, expected 3") == said.count("min.insync.replicas is 1, expected 2") == len(TOPICS)
 
 
 def test_the_command_line_reads_options_and_variables(

@@ -1,7 +1,7 @@
 """Run services in a Faust worker. This is the only module that imports Faust.
 
 Faust provides the process, supervised services and signal handling. Its Kafka client, agents, tables and web page are
-switched off: in measurements, each of them lost or duplicated records, or reported success after failures.
+switched off (ADR 0023).
 
 1. Anything with `run` and `stop` can be hosted. All services start and stop together.
 2. If a service raises, the process ends with exit code 1. SIGTERM and SIGINT stop the services, with exit code 0.
@@ -24,8 +24,8 @@ from faust.app.base import BootStrategy
 from mode import Service
 
 _log = logging.getLogger(__name__)
-_PATIENCE = 45.0
-"""Seconds that stopping may take. The supervisors in `deploy` wait 60 seconds before they kill."""
+PATIENCE = 45.0
+"""Seconds that stopping may take. The supervisors in `deploy` wait longer before they kill."""
 
 
 class Hosted(Protocol):
@@ -110,7 +110,7 @@ class _Hosting(Service):
         await self._hosted.stop()
 
 
-def host(name: str, hosted: Sequence[Hosted], data: Path, patience: float = _PATIENCE) -> None:
+def host(name: str, hosted: Sequence[Hosted], data: Path, patience: float = PATIENCE) -> None:
     """Run all services in this process until a signal or a failure ends it. Never returns: raises SystemExit.
 
     After the signal or failure, the process ends within `patience` seconds.

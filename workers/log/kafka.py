@@ -111,18 +111,18 @@ class KafkaLog:
         """Return at most `limit` commands from offset `start` on; wait a little if there are none."""
         return [command_of(record) for record in await self._read(COMMANDS, partition, start, limit)]
 
-    async def bounds(self, partition: int) -> tuple[int, int]:
+    async def bounds(self, partition: int, topic: str = COMMANDS) -> tuple[int, int]:
         """Return the offset of the first command still kept, and the offset after the last committed command.
 
         From now on, reads of commands reach at least the latter.
         """
-        at = TopicPartition(self._cluster.topic(COMMANDS), partition)
+        at = TopicPartition(self._cluster.topic(topic), partition)
         try:
             consumer = await self._consumer()
             first, following = await asyncio.gather(consumer.beginning_offsets([at]), consumer.end_offsets([at]))
         except KafkaError as error:
             raise _silent(at, error) from error
-        self._ends[COMMANDS, partition] = following[at]
+        self._ends[topic, partition] = following[at]
         return first[at], following[at]
 
     # ---- facts and outcomes ------------------------------------------------------------------------------------------

@@ -49,6 +49,8 @@ class Cluster:
     fetch_wait: int = 200
     poll: float = 0.05
     options: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    session: int = 6
+    """Seconds without a heartbeat after which a group gives a member's partitions to others."""
 
     def __post_init__(self) -> None:
         """Prepare the client library."""

@@ -13,7 +13,14 @@ from typing import NamedTuple, Protocol
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.errors import Corrupt
-from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord, OutcomeRecord, Transaction
+from mnemolog.domain.values.records import (
+    CONTROL_KEY,
+    CommandRecord,
+    DeadLetter,
+    FactRecord,
+    OutcomeRecord,
+    Transaction,
+)
 from mnemolog.domain.values.topics import DEAD_LETTERS, FACTS, OUTCOMES
 
 _MICROSECONDS = 1_000
@@ -73,6 +80,11 @@ def outcome_of(record: Fetched) -> tuple[int, OutcomeRecord]:
     return record.offset, OutcomeRecord((record.key or b"").decode("utf-8", "replace"), record.value or b"")
 
 
+def encode_dead_letter(letter: DeadLetter) -> Produced:
+    """Return the record of a dead letter."""
+    return Produced(letter.key.encode(), canonical_json.dumps({"reason": letter.reason}), [])
+
+
 def produced_by(transaction: Transaction) -> dict[str, list[Produced]]:
     """Return the records of a transaction by topic; those of the fact topic in the order that the port promises.
 
@@ -85,7 +97,5 @@ def produced_by(transaction: Transaction) -> dict[str, list[Produced]]:
         headers = {"position": str(transaction.position), "command": transaction.last}
         facts.append(Produced(CONTROL_KEY.encode(), b"{}", headers_of(headers)))
     outcomes = [Produced(outcome.key.encode(), outcome.value, []) for outcome in transaction.outcomes]
-    letters = [
-        Produced(d.key.encode(), canonical_json.dumps({"reason": d.reason}), []) for d in transaction.dead_letters
-    ]
+    letters = [encode_dead_letter(letter) for letter in transaction.dead_letters]
     return {FACTS: facts, OUTCOMES: outcomes, DEAD_LETTERS: letters}

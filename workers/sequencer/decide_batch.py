@@ -25,6 +25,7 @@ from mnemolog.domain.decider import decide
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.erasure.ranges import Erase, Erased, EraseRange
 from mnemolog.domain.fold import evolve
+from mnemolog.domain.inbox import make_dead_letter, parse_origin
 from mnemolog.domain.values.errors import Corrupt, Malformed, Unavailable
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import partition_of
@@ -98,6 +99,12 @@ class Sequencer:
             result, seen = Accepted(landed), state.position
         elif isinstance(result, Accepted) and self._erased_since(record):
             batch.forget.append(state.last_command)
+        elif isinstance(result, Rejected):
+            # Producers that leave the partition to their client do not know where to look for an outcome.
+            if origin := parse_origin(record):
+                batch.dead_letters.append(make_dead_letter(*origin, result))
+            elif result.reason is Reason.MISROUTED:
+                batch.dead_letters.append(_dead(self._partition, source, f"{result.reason}: {result.detail}"))
         batch.outcomes.append(encode_outcome(Outcome(state.last_command, result, seen, source)))
 
     def _decided(
@@ -128,8 +135,9 @@ class Sequencer:
     ) -> list[tuple[Fact, FactRecord]] | Accepted | Rejected:
         if isinstance(read, Exception):
             raise read
-        if partition_of(read.slot, self._partitions) != self._partition:
-            return Rejected(Reason.MISROUTED, f"slot {read.slot} belongs to another partition")
+        if (partition := partition_of(read.slot, self._partitions)) != self._partition:
+            detail = f"slot {read.slot} belongs to partition {partition}; name it, or publish to the inbox"
+            return Rejected(Reason.MISROUTED, detail)
         return decide(self.state, read, at, source, self._rules)
 
     def _erased_since(self, record: CommandRecord) -> bool:

@@ -5,6 +5,7 @@ It knows the log only as a port, so it is the same for SQLite and for Kafka.
 1. `start` takes the partition, which shuts out its former owner, then loads the snapshot and replays newer facts.
 2. `step` reads a batch of commands, decides it, and commits the result as one transaction.
 3. After a failed transaction the state is dropped; the next `start` rebuilds it from the facts.
+4. `catch_up` replays while the former owner still works, so that `start` has little left to do.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from mnemolog.domain.values.records import CommandRecord, Position, Transaction,
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.position import Intake
-from mnemolog.workers.sequencer.replay import replay
+from mnemolog.workers.sequencer.replay import fold_to_end, replay
 from mnemolog.workers.sequencer.state import Snapshot, State
 
 BATCH = 500
@@ -62,6 +63,7 @@ class Sequencing:
         self._sequencer: Sequencer | None = None
         self._intake = Intake()
         self._read_limit = BATCH
+        self._standby: State | None = None
 
     @property
     def state(self) -> State:
@@ -82,15 +84,27 @@ class Sequencing:
     async def start(self) -> int:
         """Fence the previous sequencer, load the snapshot and replay newer facts; return how many records that read."""
         await self._log.take(self._partition)
-        state = State(self._open())
-        if not await self._has(state):
-            # The snapshot is of another log, or the log has lost its end since: it cannot be used.
-            self._open().clear()
-            state = State(self._open())
+        state, self._standby = await self._load_state(), None
         read = await replay(self._log, self._partition, state, self._replayed, accept_loss=self._accept_loss)
         self._sequencer = Sequencer(state, self._rules, partition=self._partition, partitions=self._partitions)
         self._intake = Intake()
         return read
+
+    async def catch_up(self) -> int:
+        """Bring the snapshot to the end of the facts without taking the partition; return the records read."""
+        state = self._standby = self._standby or await self._load_state()
+        read = await fold_to_end(self._log, self._partition, state, self._replayed)
+        if read:
+            state.save()
+        return read
+
+    async def _load_state(self) -> State:
+        state = State(self._open())
+        if await self._has(state):
+            return state
+        # The snapshot is of another log, or the log has lost its end since: it cannot be used.
+        self._open().clear()
+        return State(self._open())
 
     async def _has(self, state: State) -> bool:
         """Return whether the log still has the facts that a state was made from, up to its last decided command.

@@ -15,28 +15,35 @@ from mnemolog.workers.sequencer.state import State
 
 _log = logging.getLogger(__name__)
 _PAGE = 1_000
-_SAVE_EVERY = 20_000
+_SAVE_EVERY = 5_000
 
 
 async def replay(
     log: Log,
     partition: int,
     state: State,
-    told: Callable[[int, int], None] = lambda *_: None,
+    on_page: Callable[[int, int], None] = lambda *_: None,
     *,
     accept_loss: bool = False,
 ) -> int:
     """Fold the facts from the state's offset to the end; return how many records that read.
 
-    `told` is called after each page with the next offset and the end. Raises Corrupt if the command log is a different
+    `on_page` is called with the next offset and the end. Raises Corrupt if the command log is a different
     one, or has lost undecided commands; with `accept_loss`, the latter is only logged, and the position moves past
     them.
 
     Both facts and the control record say up to where commands are decided; the furthest position counts.
     """
+    read = await fold_to_end(log, partition, state, on_page)
+    await _agree(log, partition, state, accept_loss=accept_loss)
+    return read
+
+
+async def fold_to_end(log: Log, partition: int, state: State, on_page: Callable[[int, int], None]) -> int:
+    """Fold the facts up to the present end; return their number. Another process may be writing more."""
     end = await log.end(partition)
     read = 0
-    told(state.offset, end)
+    on_page(state.offset, end)
     while state.offset < end:
         records = await log.facts(partition, state.offset, _PAGE)
         if not records:
@@ -44,12 +51,11 @@ async def replay(
         for record in records:
             fold(state, record)
         read += len(records)
-        told(state.offset, end)
+        on_page(state.offset, end)
         if state.unsaved > _SAVE_EVERY:
             state.save()
     state.offset = max(state.offset, end)
-    told(state.offset, state.offset)
-    await _agree(log, partition, state, accept_loss=accept_loss)
+    on_page(state.offset, state.offset)
     return read
 
 

@@ -2,7 +2,7 @@
 
 It saves a restart from replaying all facts, and can be lost at any time.
 
-1. A snapshot made by other code (`fingerprint`) or under other rules is cleared, and all facts are replayed.
+1. A snapshot of another format (`fingerprint`) or made under other rules is cleared, and all facts are replayed.
 2. It is not flushed to disk: after a power loss, an older snapshot is found, and more facts are replayed.
 3. Acceptances that have left the idempotency window are deleted as new ones arrive.
 4. Unavailable means that the disk does not respond, Corrupt that the file is damaged. Neither is the fault of the
@@ -16,13 +16,11 @@ import secrets
 import sqlite3
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import cache, partial
-from pathlib import Path
+from functools import partial
 from typing import Any, TypeVar
 
 import msgpack
 
-import mnemolog.domain
 from mnemolog.domain.aggregates.state import (
     Acceptance,
     AccessState,
@@ -51,6 +49,8 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.log.sqlite import all_or_nothing, telling
 from mnemolog.workers.sequencer.state import Loaded
 
+VERSION = 1
+"""Raise it when existing facts fold to another state than before. Every partition is then replayed once."""
 _BODIES: tuple[type[Body], ...] = (
     SpaceState, SessionState, MemoryState, GroupState, OwnerState, PolicyState, AccessState, Ended, PersonState,
 )  # fmt: skip
@@ -96,19 +96,10 @@ _STREAM = "(SELECT id FROM state_streams WHERE name = ?)"
 _WRITTEN = "SELECT version, subject, ordinal, link, command, nth, time FROM state_written"
 
 
-def folding_code() -> list[Path]:
-    """Return the source files that determine a snapshot: the whole domain, the state and this module."""
-    here = Path(__file__)
-    return [*sorted(Path(mnemolog.domain.__path__[0]).rglob("*.py")), here.with_name("state.py"), here]
-
-
-@cache
 def fingerprint() -> bytes:
-    """Return the hash of that code. A snapshot made by other code is not trusted."""
-    digest = hashlib.sha256()
-    for path in folding_code():
-        digest.update(path.read_bytes())
-    return digest.digest()
+    """Return the hash of the format: `VERSION`, the tables, and the fields of what is stored in them."""
+    rows = (*_BODIES, StreamHead, Strategy, Answered, EventToken, Written, Owned, Slot)
+    return hashlib.sha256(repr((VERSION, _SCHEMA, [getattr(row, "_fields", ()) for row in rows])).encode()).digest()
 
 
 def _raised(error: Unavailable) -> None:
@@ -122,7 +113,7 @@ class SqliteSnapshot:
     def __init__(
         self, database: sqlite3.Connection, rules: Rules, unsaved: Callable[[Unavailable], None] = _raised
     ) -> None:
-        """Open the tables, and clear them if they were written by other code.
+        """Open the tables, and clear them if they have another format.
 
         The connection must be in autocommit mode. `unsaved` is called with the error of a failed save. Unless it raises
         that error, the changes are kept in memory and saved later.
@@ -168,7 +159,7 @@ class SqliteSnapshot:
             self._put_meta("fingerprint", self._made_by())
 
     def _made_by(self) -> bytes:
-        """Return what a trusted snapshot was made by: this code and these rules, which set the window."""
+        """Return what a trusted snapshot was made by: this format and these rules, which set the window."""
         return fingerprint() + bytes.fromhex(self._rules.hash)
 
     def _write(self, changed: Delta) -> None:

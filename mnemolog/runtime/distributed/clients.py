@@ -18,7 +18,13 @@ def cluster(settings: Settings) -> Cluster:
     if not settings.kafka:
         message = "MNEMOLOG_KAFKA must name Kafka's bootstrap servers, host:port, separated by commas"
         raise BadConfiguration(message)
-    return Cluster(settings.kafka, settings.partitions, settings.topic_prefix, options=kafka_options(settings))
+    return Cluster(
+        settings.kafka,
+        settings.partitions,
+        settings.topic_prefix,
+        options=kafka_options(settings),
+        session=settings.session_seconds,
+    )
 
 
 def store(settings: Settings, dropping: Callable[[], Awaitable[None]] | None = None) -> RedisStore:

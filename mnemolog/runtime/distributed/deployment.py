@@ -7,14 +7,10 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from typing import Any
 
-from aiokafka import TopicPartition
-from aiokafka.errors import KafkaError
-
 from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
-from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import OUTCOMES
 from mnemolog.runtime.distributed.clients import app_name, cluster, redis, redis_files, store
 from mnemolog.runtime.operator import Operator
@@ -24,8 +20,8 @@ from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.remains import NotPurged
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import let_go
 from mnemolog.workers.log.kafka_records import outcome_of
+from mnemolog.workers.log.kafka_tail import tail_topic
 
 
 class Distributed:
@@ -109,37 +105,8 @@ class Distributed:
 
     async def outcomes(self, last: int) -> AsyncIterator[Sequence[Heard]]:
         """Yield the newest outcomes, then new ones as they come."""
-        from mnemolog.runtime.distributed.clients import cluster
-
-        where = cluster(self._settings)
-        consumer = where.consumer()
-        try:
-            await consumer.start()
-            partitions = [TopicPartition(where.topic(OUTCOMES), number) for number in range(where.partitions)]
-            consumer.assign(partitions)
-            ends = await consumer.end_offsets(partitions)
-            begins = await consumer.beginning_offsets(partitions)
-            stored: list[Any] = []
-            reach = 2 * last  # every second offset may be a transaction's marker
-            while True:
-                for at, end in ends.items():
-                    consumer.seek(at, max(begins[at], end - reach))
-                stored = []
-                while [at for at, end in ends.items() if await consumer.position(at) < end]:
-                    for records in (await consumer.getmany(timeout_ms=100)).values():
-                        stored += records
-                if len(stored) >= last or all(end - reach <= begins[at] for at, end in ends.items()):
-                    break
-                reach *= 2
-            yield _heard(sorted(stored, key=lambda record: record.timestamp)[-last:])
-            while True:
-                for records in (await consumer.getmany(timeout_ms=500)).values():
-                    yield _heard(records)
-        except KafkaError as error:
-            message = f"the outcomes at {where.servers} cannot be read: {error!r}"
-            raise Unavailable(message) from error
-        finally:
-            await let_go(consumer.stop)
+        async for records in tail_topic(cluster(self._settings), OUTCOMES, last):
+            yield _heard(records)
 
     async def uncleaned(self) -> Sequence[NotPurged]:
         """Return whether Redis' files may contain erased data."""

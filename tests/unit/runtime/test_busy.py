@@ -15,7 +15,7 @@ from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id
-from mnemolog.runtime.distributed import worker
+from mnemolog.runtime.distributed import sequencing as role
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.workers.sequencer.loop import Sequencing
 from tests import wishes
@@ -67,7 +67,7 @@ def test_guarantee_7_what_is_being_erased_goes_on_although_commands_never_end() 
             return facts[-1].headers["ce_type"] == "memory.erased.v1" and b'"ended":true' in (facts[-1].value or b"")
 
         working = asyncio.create_task(
-            worker.sequence(log, lambda: Sequencing(log, lambda: snapshot, Rules()), PartitionHealth(0), settled)
+            role.sequence(log, lambda: Sequencing(log, lambda: snapshot, Rules()), PartitionHealth(0), settled)
         )
         try:
             async with asyncio.timeout(20):
@@ -78,5 +78,5 @@ def test_guarantee_7_what_is_being_erased_goes_on_although_commands_never_end() 
             with suppress(asyncio.CancelledError):
                 await working
 
-    with patch.object(ranges, "ERASE_LIMIT", 3), patch.object(worker, "_ERASE_SECONDS", 0.005):
+    with patch.object(ranges, "ERASE_LIMIT", 3), patch.object(role, "_ERASE_SECONDS", 0.005):
         asyncio.run(story())

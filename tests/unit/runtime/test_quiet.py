@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog.domain.values.records import CONTROL_KEY
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.distributed.worker import sequence
+from mnemolog.runtime.distributed.sequencing import sequence
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.workers.sequencer.loop import Sequencing
 from tests.doubles.log import MemoryLog

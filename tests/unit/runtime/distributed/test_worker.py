@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, closing
@@ -18,13 +19,14 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.schema import Command
 from mnemolog.runtime.data_folder import Folder, SequencingLock
-from mnemolog.runtime.distributed import worker
+from mnemolog.runtime.distributed import sequencing, worker
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.hosting.assignment import Assignment
+from mnemolog.workers.hosting.balancing import Member, Share
 from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.sequencer import snapshot_sqlite
+from mnemolog.workers.sequencer import snapshot_file, snapshot_sqlite
 from mnemolog.workers.sequencer.snapshot_file import opened
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from tests import wishes
@@ -87,8 +89,12 @@ async def sequenced(data: Path, log: MemoryLog | None = None) -> AsyncIterator[t
     times = itertools.count(NOON)
     log, condition = log or Waiting(lambda: next(times)), PartitionHealth(0)
     assignment = Assignment(Cluster("nowhere:1"), "memory.commands", "sequencer", lambda _: asyncio.sleep(0))
-    await assignment.take_over([])
-    async with worker._sequencing(Watch(), Settings(data=data), log, assignment) as work, asyncio.timeout(20):
+    assignment.take_over(Share(), Member())
+    snapshots = snapshot_file.SnapshotFolder(data / "snapshots", "")
+    async with (
+        sequencing._open_work(Watch(), snapshots, Settings(data=data), log, assignment) as work,
+        asyncio.timeout(20),
+    ):
         working = asyncio.ensure_future(work(condition))
         yield log, condition
         working.cancel()
@@ -122,7 +128,7 @@ def test_a_sequencer_whose_disk_is_full_goes_on_and_saves_later(
         files[0].execute(f"PRAGMA max_page_count={pages}")
         return files[0]
 
-    monkeypatch.setattr(worker, "opened", full)
+    monkeypatch.setattr(snapshot_file, "opened", full)
 
     async def story() -> int:
         async with sequenced(tmp_path) as (log, condition):
@@ -149,12 +155,12 @@ def test_guarantee_7_what_an_earlier_sequencer_has_hidden_is_erased(
         return sum(b"likes tea" in (record.value or b"") for record in await log.facts(0, 0, 1_000))
 
     async def story() -> None:
-        monkeypatch.setattr(worker, "_ERASE_SECONDS", 1_000.0)
+        monkeypatch.setattr(sequencing, "_ERASE_SECONDS", 1_000.0)
         async with sequenced(tmp_path) as (log, condition):
             await log.append(0, [*commands(range(300)), *commands([300], wishes.erase_owner())])
             await until(partial(reached, condition, 301))
             assert await left(log)
-        monkeypatch.setattr(worker, "_ERASE_SECONDS", 0.001)
+        monkeypatch.setattr(sequencing, "_ERASE_SECONDS", 0.001)
         async with sequenced(tmp_path, log):
             while await left(log):  # noqa: ASYNC110 -- a condition tells nobody
                 await asyncio.sleep(0.01)
@@ -164,7 +170,7 @@ def test_guarantee_7_what_an_earlier_sequencer_has_hidden_is_erased(
 
 def test_a_snapshot_that_cannot_be_opened_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The partition's condition says why, and the other roles of the process work on."""
-    monkeypatch.setattr(worker, "_RETRY", 0.01)
+    monkeypatch.setattr(sequencing, "_RETRY", 0.01)
     in_the_way = tmp_path / "snapshots"
     in_the_way.touch()
 
@@ -176,3 +182,14 @@ def test_a_snapshot_that_cannot_be_opened_is_waited_for(tmp_path: Path, monkeypa
             await until(partial(reached, condition, 3))
 
     asyncio.run(story())
+
+
+def test_guarantee_7_snapshots_of_partitions_that_went_elsewhere_are_deleted(tmp_path):
+    folder = snapshot_file.SnapshotFolder(tmp_path, "a.")
+    for partition in range(3):
+        folder.open(partition).close()
+    for name in ("a.0.db", "a.1.db"):
+        os.utime(tmp_path / name, (0, 0))
+    folder.remove_unused({0})
+    folder.remove_unused(set())  # it was in use a moment ago
+    assert {file.name for file in tmp_path.iterdir()} == {"a.0.db", "a.2.db"}

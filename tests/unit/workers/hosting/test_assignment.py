@@ -1,17 +1,20 @@
-"""Shares of a process: one that comes while it ends is not begun, and each role keeps its own."""
+"""Shares of a process: one that comes while it ends is not begun."""
 
 from __future__ import annotations
 
 import asyncio
 
 import pytest
-from aiokafka import TopicPartition
-from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment
 
 from mnemolog.workers.hosting.assignment import Assignment
+from mnemolog.workers.hosting.balancing import Member, Share
 from mnemolog.workers.log.kafka_cluster import Cluster
 
 pytestmark = pytest.mark.unit
+
+
+def assign(assignment, partitions):
+    assignment.take_over(Share(owned=frozenset(partitions)), Member())
 
 
 def test_a_share_that_comes_while_handing_over_is_not_taken() -> None:
@@ -28,16 +31,16 @@ def test_a_share_that_comes_while_handing_over_is_not_taken() -> None:
 
     async def story() -> None:
         assignment = Assignment(Cluster("nowhere:1", 4), "memory.commands", "sequencer", work)
-        share = [TopicPartition("memory.commands", number) for number in range(4)]
-        await assignment.take_over(share)
+        share = range(4)
+        assign(assignment, share)
         await asyncio.sleep(0)
         assert assignment.partitions == running == {0, 1, 2, 3}
-        await assignment.take_over(share[:2])
+        assign(assignment, share[:2])
         await assignment.ended()
         assert assignment.partitions == running == {0, 1}
-        await assignment.take_over(share)
+        assign(assignment, share)
         await assignment.stop()
-        await assignment.take_over(share)
+        assign(assignment, share)
         await assignment.ended()
         assert not assignment.partitions
         assert not running
@@ -60,59 +63,16 @@ def test_guarantee_1_a_partition_that_comes_back_is_begun_once_the_work_before_h
 
     async def story() -> None:
         assignment = Assignment(Cluster("nowhere:1", 4), "memory.commands", "sequencer", work)
-        share = [TopicPartition("memory.commands", 0)]
-        await assignment.take_over(share)
+        share = [0]
+        assign(assignment, share)
         await asyncio.sleep(0)
-        await assignment.take_over([])
-        await assignment.take_over(share)
+        assign(assignment, [])
+        assign(assignment, share)
         async with asyncio.timeout(10):
             while saved != ["begun", "saved", "begun"]:  # noqa: ASYNC110 -- tasks that take their turn
                 await asyncio.sleep(0)
-        await assignment.take_over([])
+        assign(assignment, [])
         await assignment.ended()
         assert saved == ["begun", "saved", "begun", "saved"]
-
-    asyncio.run(story())
-
-
-def test_a_rebalance_does_not_wait_for_work_that_ends_slowly() -> None:
-    """No heartbeat is sent meanwhile: the group would take the process for dead, and share out all again."""
-    closed = asyncio.Event()
-
-    async def work(_: int) -> None:
-        try:
-            await asyncio.Event().wait()
-        finally:
-            await closed.wait()  # a client whose broker hangs
-
-    async def story() -> None:
-        assignment = Assignment(Cluster("nowhere:1", 4), "memory.commands", "sequencer", work)
-        await assignment.take_over([TopicPartition("memory.commands", 0)])
-        await asyncio.sleep(0)
-        async with asyncio.timeout(5):
-            await assignment.take_over([])
-        assert not assignment.partitions
-        closed.set()
-        await assignment.ended()
-
-    asyncio.run(story())
-
-
-def test_each_role_of_a_process_asks_for_the_share_that_it_had() -> None:
-    """What one role was given is no other's memory: else a rebalance would move partitions that could have stayed."""
-
-    async def work(_: int) -> None:
-        """Do nothing."""
-
-    async def story() -> None:
-        had = [TopicPartition("memory.commands", 0), TopicPartition("memory.facts", 1)]
-        remembering = []
-        for topic, partition in had:
-            consumer = Assignment(Cluster("nowhere:1", 4), topic, "role", work)._consumer()
-            (strategy,) = consumer._partition_assignment_strategy
-            strategy.on_assignment(ConsumerProtocolMemberAssignment(0, [(topic, [partition])], b""))
-            remembering.append(strategy)
-            await consumer.stop()
-        assert [strategy.member_assignment for strategy in remembering] == [[share] for share in had]
 
     asyncio.run(story())

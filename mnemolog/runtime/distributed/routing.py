@@ -1,0 +1,86 @@
+"""The role `router`: forward the inbox. A deployment need not have that topic; then the role idles until it has."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.topics import INBOX
+from mnemolog.runtime.command_signing import Signatory
+from mnemolog.runtime.distributed.clients import cluster
+from mnemolog.runtime.distributed.role import MonitoredWork, WorkerRole
+from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.partitions import PartitionHealth
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.workers.inbox.offsets import has_inbox
+from mnemolog.workers.inbox.router import open_router
+
+_log = logging.getLogger(__name__)
+_RETRY = 1.0
+_LOOK = 10.0
+
+
+class RouterRole(WorkerRole):
+    """A role that starts once its topic exists."""
+
+    def __init__(self, settings: Settings, watch: Watch) -> None:
+        """Does not connect yet."""
+        super().__init__(settings, "router", INBOX, partial(_open_work, watch))
+        self._idle = False
+        self._stopping = asyncio.Event()
+
+    async def run(self) -> None:
+        """Wait for the topic, then work on the assigned partitions."""
+        while not self._stopping.is_set():
+            if await self._find_inbox():
+                await super().run()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_LOOK):
+                    await self._stopping.wait()
+
+    async def stop(self) -> None:
+        """Stop waiting or working."""
+        self._stopping.set()
+        await super().stop()
+
+    @property
+    def joined(self) -> bool:
+        """Whether it has its share, which is empty without an inbox."""
+        return self._idle or super().joined
+
+    async def _find_inbox(self) -> bool:
+        try:
+            found = await has_inbox(cluster(self._settings))
+        except Unavailable as error:
+            _log.warning("the router waits: %s", error)
+            return False
+        if not found and not self._idle:
+            _log.info("the router idles: it sees no topic %s; mnemolog topics create makes it", INBOX)
+        self._idle = not found
+        return found
+
+
+@asynccontextmanager
+async def _open_work(watch: Watch, settings: Settings, *_: object) -> AsyncIterator[MonitoredWork]:
+    where, encode = cluster(settings).following(), Signatory(settings).encode
+
+    async def work(condition: PartitionHealth) -> None:
+        while True:
+            try:
+                async with open_router(where, condition.partition, settings.rules(), encode) as router:
+                    while True:
+                        condition.works(router.position)
+                        refused = router.refused
+                        records = await router.step()
+                        condition.took(records[-1].time if records else None)
+                        watch.metrics.dead_letters.inc(router.refused - refused)
+            except Unavailable as error:
+                condition.waits(str(error))
+                _log.warning("%s", error)
+                await asyncio.sleep(_RETRY)
+
+    yield work

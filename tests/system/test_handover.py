@@ -1,0 +1,81 @@
+"""Sequencers in one group on a real Kafka: no partition waits for a replay, and a busy process keeps its place."""
+
+import asyncio
+import logging
+import time
+
+import pytest
+
+from mnemolog.domain.codec import encode_command
+from mnemolog.runtime.distributed.sequencing import create_role
+from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.sequencer.loop import Sequencing
+from tests import wishes
+from tests.system.sequencers import envelope, everything
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+
+
+async def until(condition):
+    while not condition():  # noqa: ASYNC110 -- a condition tells nobody
+        await asyncio.sleep(0.05)
+
+
+def states(role):
+    return sorted(condition.waiting.partition(",")[0] or "works" for condition in role.conditions())
+
+
+async def write_everywhere(log):
+    commands = [envelope(wishes.add_memory(agent=str(n))) for n in range(10)]
+    for partition in range(2):
+        mine = [command for command in commands if command.slot % 2 == partition]
+        await log.append(partition, [encode_command(command) for command in mine])
+        while mine[-1].id not in {fact.headers.get("command") for fact in await everything(log, "facts", partition)}:
+            pass
+
+
+def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_path, monkeypatch, caplog):
+    cluster, may_replay, catch_up = kafka.topics(2), asyncio.Event(), Sequencing.catch_up
+    caplog.set_level(logging.INFO, "mnemolog")
+
+    async def held_back(sequencing):
+        await may_replay.wait()
+        return await catch_up(sequencing)
+
+    monkeypatch.setattr(Sequencing, "catch_up", held_back)
+    shared = {"kafka": cluster.servers, "partitions": 2, "topic_prefix": cluster.prefix, "handover_seconds": 600}
+    old, new = (create_role(Settings(data=tmp_path / name, **shared), Watch()) for name in ("old", "new"))
+
+    async def run():
+        log = KafkaLog(cluster)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(old.run())
+            await write_everywhere(log)
+            tasks.create_task(new.run())
+            await until(lambda: states(new) == ["catches up"])
+            await write_everywhere(log)
+            may_replay.set()
+            await until(lambda: states(old) == states(new) == ["works"])
+
+            rebalances = caplog.text.count("works on partitions")
+            time.sleep(cluster.session + 2)  # noqa: ASYNC251 -- a turn that takes longer than the group's session
+            await write_everywhere(log)
+            assert caplog.text.count("works on partitions") == rebalances
+
+            may_replay.clear()
+            stopping = tasks.create_task(old.stop())
+            await until(lambda: states(new) == ["catches up", "works"])
+            await write_everywhere(log)
+            assert not stopping.done()
+            may_replay.set()
+            await stopping
+            await until(lambda: states(new) == ["works", "works"])
+            await write_everywhere(log)
+            await new.stop()
+        await log.close()
+
+    asyncio.run(run())
+    assert caplog.text.count("replayed 0 facts") >= 4
+    assert "stops before" not in caplog.text

@@ -1,0 +1,120 @@
+"""The inbox on a real Kafka, filled by a producer with its default settings."""
+
+import asyncio
+import json
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+from kafka import KafkaProducer
+
+from mnemolog.cli.main import main
+from mnemolog.domain.codec import encode_command
+from mnemolog.domain.integrity.signatures import signed_headers
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.times import DAY, to_text
+from mnemolog.domain.values.topics import INBOX
+from mnemolog.runtime.command_signing import Signatory
+from mnemolog.runtime.process.clock import now
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.workers.inbox.offsets import forwarded_offsets, wait_forwarded
+from mnemolog.workers.inbox.router import Router, open_router
+from mnemolog.workers.log.kafka_records import headers_of
+from tests.publishing import inbox_event
+from tests.signing import ACTOR, AGENT, AUTHORITY, granted
+from tests.system.sequencers import RULES, Sequencers, story
+
+pytestmark = pytest.mark.system
+
+
+def publish(cluster, records, headers=None):
+    with closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
+        sent = [producer.send(cluster.topic(INBOX), value, key.encode(), headers) for key, value in records]
+        return [f"{INBOX}@{at.partition}@{at.offset}" for at in (future.get(60) for future in sent)]
+
+
+async def forward(cluster, rules=RULES, encode=encode_command):
+    for partition in range(cluster.partitions):
+        async with open_router(cluster, partition, rules, encode) as router:
+            while await router.step():
+                pass
+
+
+async def decide(cluster, folder, rules=RULES):
+    async with Sequencers(cluster, folder, rules) as sequencers:
+        await sequencers.drain()
+        facts = [json.loads(fact.value)["body"] for fact in await sequencers.facts() if "ce_type" in fact.headers]
+        return facts, await sequencers.commands()
+
+
+def test_each_event_counts_once_in_the_order_of_its_key_and_each_refusal_is_found(kafka, tmp_path, monkeypatch, capsys):
+    cluster = kafka.topics(2)
+    events = [(f"u{n % 7}", inbox_event(str(n), user=f"u{n % 7}", text=str(n))) for n in range(70)]
+    wrong = [("zora", b"zora"), ("u0", inbox_event("0", user="u0", text="another"))]
+    places = publish(cluster, [*events[:30], *wrong, *events])
+    asyncio.run(forward(cluster))
+    facts, _ = asyncio.run(decide(cluster, tmp_path))
+    for user in range(7):
+        assert [int(fact["content"]) for fact in facts if fact["invoker"] == f"u{user}"] == list(range(user, 70, 7))
+    monkeypatch.setenv("MNEMOLOG_TOPIC_PREFIX", cluster.prefix)
+    assert main(["topics", "dead-letters", "--kafka", cluster.servers, "--partitions", "2", "--json"]) == 0
+    letters = map(json.loads, capsys.readouterr().out.splitlines())
+    assert {one["record"]: one["reason"].partition(":")[0] for one in letters} == {
+        places[30]: "malformed",
+        places[31]: "key-reused",
+    }
+
+
+@story
+async def _interrupt(cluster, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(Router, "_commit", lambda *_: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            await forward(cluster)
+
+
+def test_guarantee_2_a_router_that_ended_before_its_commit_doubles_no_command(kafka, tmp_path, monkeypatch):
+    """Without help from the idempotency window, which may have passed by the time the next router starts."""
+    cluster = kafka.topics(2)
+    publish(cluster, [(str(n), inbox_event(str(n), user=str(n))) for n in range(600)])
+    _interrupt(cluster, monkeypatch)
+    with pytest.raises(Unavailable, match="not forwarded yet"):
+        asyncio.run(wait_forwarded(cluster, 0))
+    asyncio.run(forward(cluster))
+    asyncio.run(wait_forwarded(cluster, 0))
+    facts, commands = asyncio.run(decide(cluster, tmp_path))
+    assert len(facts) == len(commands) == sum(asyncio.run(forwarded_offsets(cluster)).values()) == 600
+
+
+def test_a_signed_event_becomes_a_fact_and_an_unsigned_one_none(kafka, tmp_path):
+    cluster, value = kafka.topics(1), inbox_event("1", text="signed")
+    settings = Settings(signed_tenants="*", authorities=AUTHORITY.public, authority_key=(b"a" * 32).hex())
+    covered = {"ce_id": "1", "ce_type": "memory.add-memory.v1", "tenant": "acme", "actor": ACTOR}
+    publish(cluster, [("k", inbox_event("2"))])
+    publish(
+        cluster,
+        [("k", value)],
+        headers_of(signed_headers(AGENT, granted(ends=now() + DAY), covered, value, to_text(now()))),
+    )
+    asyncio.run(forward(cluster, settings.rules(), Signatory(settings).encode))
+    facts, _ = asyncio.run(decide(cluster, tmp_path, settings.rules()))
+    assert [fact["content"] for fact in facts] == ["signed"]
+
+
+def test_the_markers_of_a_producers_transactions_are_passed(kafka):
+    cluster = kafka.topics(1)
+
+    async def run():
+        async with cluster.producer(transactional_id=cluster.prefix) as producer, producer.transaction():
+            await producer.send(cluster.topic(INBOX), inbox_event("1"))
+        while await forwarded_offsets(cluster) != {0: 2}:
+            await forward(cluster)
+        await wait_forwarded(cluster, 0)
+
+    asyncio.run(run())
+
+
+def test_without_an_inbox_there_is_nothing_to_wait_for(kafka):
+    cluster = replace(kafka.topics(1), prefix="none.")
+    asyncio.run(wait_forwarded(cluster, 0))
+    assert asyncio.run(forwarded_offsets(cluster)) == {}

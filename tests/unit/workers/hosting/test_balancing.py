@@ -1,0 +1,69 @@
+"""The plan of a group, through many joins, stops and crashes, and beside members of the last release."""
+
+import random
+from types import SimpleNamespace
+
+import pytest
+from aiokafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor
+
+from mnemolog.workers.hosting.balancing import Member, Share, plan_shares
+from mnemolog.workers.hosting.membership import Assignor
+
+pytestmark = pytest.mark.unit
+
+
+def rebalance(partitions, members, rng):
+    shares = plan_shares(partitions, members)
+    assert sorted(p for share in shares.values() for p in share.owned) == list(partitions)
+    had_owner = {p for member in members.values() for p in member.share.owned}
+    for name, share in shares.items():
+        assert (share.owned - members[name].share.owned) & had_owner <= members[name].caught_up
+        ready = frozenset(p for p in share.standby if p in members[name].caught_up or rng.random() < 0.7)
+        members[name] = members[name].model_copy(update={"share": share, "caught_up": ready})
+
+
+@pytest.mark.parametrize("count", [1, 4, 16])
+def test_partitions_move_only_to_who_has_caught_up_and_end_evenly_spread(count):
+    for seed in range(40):
+        rng, members = random.Random(seed), {"stays": Member(snapshots={})}
+        for _ in range(12):
+            name = rng.choice("abcde")
+            if name not in members:
+                members[name] = Member(snapshots={rng.randrange(count): 1})
+            elif rng.random() < 0.5:
+                del members[name]
+            else:
+                members[name] = members[name].model_copy(update={"leaving": True})
+            rebalance(range(count), members, rng)
+        for _ in range(12):
+            rebalance(range(count), members, rng)
+        sizes = [len(member.share.owned) for member in members.values() if not member.leaving]
+        assert sum(sizes) == count
+        assert max(sizes) - min(sizes) <= 1
+        assert not any(member.share.standby or member.share.outgoing for member in members.values())
+
+
+def test_a_member_that_returns_gets_the_partitions_of_its_snapshots_but_not_at_once():
+    owner = Member(share=Share(owned={0, 1, 2, 3}, generation=5), snapshots={})
+    woken = Member(share=Share(owned={0, 2}, generation=4), snapshots={0: 900, 2: 900, 3: 10})
+    shares = plan_shares(range(4), {"owner": owner, "woken": woken})
+    assert (shares["woken"].owned, shares["woken"].standby) == (set(), {0, 2})
+
+
+def test_members_that_all_leave_wait_for_nobody():
+    members = {str(p): Member(share=Share(owned={p}), snapshots={}, leaving=True) for p in range(2)}
+    assert not any(share.outgoing for share in plan_shares(range(2), members).values())
+
+
+def test_a_group_may_have_members_and_a_leader_with_the_released_assignor():
+    cluster = SimpleNamespace(partitions_for_topic=lambda _: {0, 1, 2, 3}, topics=lambda: {"t"})
+    old = type("Old", (StickyPartitionAssignor,), {})
+    new = Assignor("t", lambda share: Member(share=share))
+    seen = set()
+    for leader in (old, new, old):
+        assigned = leader.assign(cluster, {"old": old.metadata({"t"}), "new": new.metadata({"t"})})
+        old.on_assignment(assigned["old"])
+        new.on_assignment(assigned["new"])
+        assert sorted([*new.share.owned, *(at.partition for at in old.member_assignment)]) == [0, 1, 2, 3]
+        seen.add(new.share.owned)
+    assert [len(owned) for owned in seen] == [2]

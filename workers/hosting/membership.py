@@ -1,0 +1,198 @@
+"""Be a member of a consumer group, which only distributes partitions: it reads no records and commits no offsets.
+
+1. The member has a thread and an event loop of its own, so that heartbeats are sent however busy the process is. It
+   polls only while the process's loop still turns: one that hangs leaves the group.
+2. If Kafka names no coordinator for the group, the client asks forever without a word: `waiting` says what is wrong.
+3. The protocol is aiokafka's `sticky` with our report appended, so members of earlier releases can be in the group.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from io import BytesIO
+
+from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener, TopicPartition
+from aiokafka.cluster import ClusterMetadata
+from aiokafka.coordinator.assignors.sticky.sticky_assignor import StickyAssignorUserDataV1
+from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment, ConsumerProtocolMemberMetadata
+
+from mnemolog.workers.hosting.balancing import Member, Share, plan_shares
+from mnemolog.workers.log.kafka_cluster import Cluster, let_go, with_timeout
+
+_log = logging.getLogger(__name__)
+HEARTBEAT = 1.5
+_JOIN_MARGIN = 4.0
+"""Seconds that the coordinator may take beyond a session: it answers once all others have joined or timed out."""
+_POLL = 5.0
+_HANGING = 120.0
+_PATIENCE = 40.0
+_WAITING = "waits for its share of the partitions"
+
+
+class Assignor:
+    """Carries reports and shares through the group protocol. aiokafka calls it."""
+
+    name = "sticky"
+
+    def __init__(self, topic: str, report: Callable[[Share], Member]) -> None:
+        """`report` describes this member, given its last share."""
+        self._topic = topic
+        self._report = report
+        self.reported = Member()
+        self.share = Share()
+
+    def metadata(self, topics: Iterable[str]) -> ConsumerProtocolMemberMetadata:
+        """Encode this member's report."""
+        self.reported = self._report(self.share)
+        sticky = StickyAssignorUserDataV1([(self._topic, sorted(self.share.owned))], -1)
+        return ConsumerProtocolMemberMetadata(
+            0, list(topics), sticky.encode() + self.reported.model_dump_json().encode()
+        )
+
+    def assign(
+        self, cluster: ClusterMetadata, members: Mapping[str, ConsumerProtocolMemberMetadata]
+    ) -> dict[str, ConsumerProtocolMemberAssignment]:
+        """Plan and encode all shares, as the group's leader."""
+        reports = {name: _decode_member(metadata.user_data) for name, metadata in members.items()}
+        shares = plan_shares(cluster.partitions_for_topic(self._topic) or (), reports)
+        return {
+            name: ConsumerProtocolMemberAssignment(
+                0, [(self._topic, sorted(share.owned))], share.model_dump_json().encode()
+            )
+            for name, share in shares.items()
+        }
+
+    def on_assignment(self, assignment: ConsumerProtocolMemberAssignment) -> None:
+        """Decode this member's share."""
+        if assignment.user_data:
+            self.share = Share.model_validate_json(assignment.user_data)
+        else:
+            self.share = Share(owned=frozenset(at.partition for at in assignment.partitions()))
+
+
+def _decode_member(data: bytes) -> Member:
+    if not data:
+        return Member()
+    stream = BytesIO(data)
+    sticky = StickyAssignorUserDataV1.decode(stream)
+    if report := stream.read():
+        return Member.model_validate_json(report)
+    return Member(share=Share(owned=frozenset(p for _, partitions in sticky.previous_assignment for p in partitions)))
+
+
+class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka ships no types
+    """One member of a group."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        topic: str,
+        group: str,
+        report: Callable[[Share], Member],
+        on_rebalance: Callable[[], None],
+        on_share: Callable[[Share, Member], None],
+    ) -> None:
+        """`report` is called in the member's thread, the others in the loop of `run`.
+
+        `on_share` gets a share, and the report that it answers.
+        """
+        self._cluster = cluster
+        self._topic = cluster.topic(topic)
+        self._group = group
+        self._assignor = Assignor(self._topic, report)
+        self._on_rebalance, self._on_share = on_rebalance, on_share
+        self._led = 0.0
+        self.waiting = _WAITING
+        """What it waits for while it has no share."""
+
+    async def run(self) -> None:
+        """Stay in the group until cancelled, then leave it. Raises the group's errors."""
+        self._home = asyncio.get_running_loop()
+        self._loop = asyncio.new_event_loop()
+        task = self._loop.create_task(self._stay())
+        thread = ThreadPoolExecutor(1, self._group)
+        ended = self._home.run_in_executor(thread, self._run_loop, task)
+        thread.shutdown(wait=False)
+        try:
+            await asyncio.shield(ended)
+        finally:
+            self._call(task.cancel)
+            await ended
+
+    def rejoin(self) -> None:
+        """Start a rebalance, so that the leader gets a new report. Call it only after the first share."""
+        self._call(self._consumer._coordinator.request_rejoin)  # noqa: SLF001 -- it has no public way
+
+    def on_partitions_revoked(self, revoked: Iterable[TopicPartition]) -> None:
+        """Revoke nothing yet: most partitions will be assigned again, and the next owner fences the others."""
+        del revoked
+        self._home.call_soon_threadsafe(self._on_rebalance)
+
+    def on_partitions_assigned(self, assigned: Iterable[TopicPartition]) -> None:
+        """Pass the new share on."""
+        self._consumer.pause(*assigned)
+        self._home.call_soon_threadsafe(self._on_share, self._assignor.share, self._assignor.reported)
+
+    def _call(self, callback: Callable[[], object]) -> None:
+        with suppress(RuntimeError):  # the loop has ended, and `run` raises the reason
+            self._loop.call_soon_threadsafe(callback)
+
+    def _run_loop(self, task: asyncio.Task[None]) -> None:
+        with asyncio.Runner(loop_factory=lambda: self._loop), suppress(asyncio.CancelledError):
+            self._loop.run_until_complete(task)
+
+    async def _stay(self) -> None:
+        self._consumer = self._create_consumer()
+        self._consumer.subscribe([self._topic], listener=self)
+        self._led = time.monotonic()
+        polling = asyncio.create_task(self._poll())
+        try:
+            while not (await asyncio.wait([polling], timeout=_POLL))[0]:
+                self._check_coordinator()
+            await polling
+        finally:
+            polling.cancel()
+            await let_go(self._consumer.stop)
+
+    async def _poll(self) -> None:
+        await self._consumer.start()
+        alive = asyncio.Event()
+        while True:
+            await self._consumer.getmany()  # raises the group's errors
+            alive.clear()
+            self._home.call_soon_threadsafe(self._call, alive.set)
+            await asyncio.sleep(_POLL)
+            await alive.wait()
+
+    def _check_coordinator(self) -> None:
+        """Notice that nobody coordinates the group, and say it once."""
+        now = time.monotonic()
+        if getattr(self._consumer._coordinator, "coordinator_id", None) is not None:  # noqa: SLF001 -- nothing else tells
+            self._led, self.waiting = now, _WAITING
+        elif now - self._led > _PATIENCE and self.waiting == _WAITING:
+            self.waiting = (
+                f"{_WAITING}: Kafka has named no coordinator of the group {self._group} for {_PATIENCE:.0f} s. Does"
+                " the topic __consumer_offsets exist, with a leader for each partition? On fewer than three brokers it"
+                " needs offsets.topic.replication.factor to be lowered"
+            )
+            _log.error("%s %s", self._group, self.waiting)
+
+    def _create_consumer(self) -> AIOKafkaConsumer:
+        consumer = AIOKafkaConsumer(
+            bootstrap_servers=self._cluster.known,
+            group_id=self._group,
+            enable_auto_commit=False,
+            auto_offset_reset="latest",
+            partition_assignment_strategy=[self._assignor],
+            session_timeout_ms=self._cluster.session * 1_000,
+            heartbeat_interval_ms=round(HEARTBEAT * 1_000),
+            max_poll_interval_ms=round(_HANGING * 1_000),
+            consumer_timeout_ms=round(_POLL * 1_000),
+            **self._cluster.options,
+        )
+        return with_timeout(consumer, round((self._cluster.session + _JOIN_MARGIN) * 1_000))

@@ -1,0 +1,43 @@
+"""Read the newest records of a topic, of all its partitions, as `tail -f` does."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+
+from aiokafka import ConsumerRecord, TopicPartition
+from aiokafka.errors import KafkaError
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+
+
+async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[list[ConsumerRecord]]:
+    """Yield the `last` newest records, oldest first, then new ones as they come. Raises Unavailable."""
+    consumer = cluster.consumer()
+    try:
+        await consumer.start()
+        partitions = [TopicPartition(cluster.topic(topic), number) for number in range(cluster.partitions)]
+        consumer.assign(partitions)
+        ends = await consumer.end_offsets(partitions)
+        begins = await consumer.beginning_offsets(partitions)
+        stored: list[ConsumerRecord] = []
+        reach = 2 * last  # every second offset may be a transaction's marker
+        while True:
+            for at, end in ends.items():
+                consumer.seek(at, max(begins[at], end - reach))
+            stored = []
+            while [at for at, end in ends.items() if await consumer.position(at) < end]:
+                for records in (await consumer.getmany(timeout_ms=100)).values():
+                    stored += records
+            if len(stored) >= last or all(end - reach <= begins[at] for at, end in ends.items()):
+                break
+            reach *= 2
+        yield sorted(stored, key=lambda record: record.timestamp)[-last:]
+        while True:
+            for records in (await consumer.getmany(timeout_ms=500)).values():
+                yield records
+    except KafkaError as error:
+        message = f"{cluster.topic(topic)} at {cluster.servers} cannot be read: {error!r}"
+        raise Unavailable(message) from error
+    finally:
+        await let_go(consumer.stop)
