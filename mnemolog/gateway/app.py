@@ -119,7 +119,9 @@ def operations() -> tuple[Operation, ...]:
         del call
         return HTMLResponse(openapi.page(described), headers=health.CLOSED)
 
-    def opened(path: str, operation_id: str, handle: Handler, summary: str, answered: str | None = None) -> Operation:
+    def make_open_operation(
+        path: str, operation_id: str, handle: Handler, summary: str, answered: str | None = None
+    ) -> Operation:
         return Operation(
             method="GET",
             path=path,
@@ -145,17 +147,21 @@ def operations() -> tuple[Operation, ...]:
         *COMMANDS,
         *GRANTING,
         *MCP,
-        opened("/", "app_show_home", health.home, "A page for people: whether the server is ready, and where to go on"),
-        opened("/health/live", "health_live", health.live, "Whether the process runs", "Health"),
-        opened("/health/ready", "health_ready", health.ready, "Whether requests can be answered", "Health"),
-        opened(
+        make_open_operation(
+            "/", "app_show_home", health.home, "A page for people: whether the server is ready, and where to go on"
+        ),
+        make_open_operation("/health/live", "health_live", health.live, "Whether the process runs", "Health"),
+        make_open_operation(
+            "/health/ready", "health_ready", health.ready, "Whether requests can be answered", "Health"
+        ),
+        make_open_operation(
             "/metrics",
             "health_metrics",
             health.metrics,
             "The process's figures, for Prometheus, with a token of their own",
         ),
-        opened("/openapi.json", "app_show_document", show_document, "This document"),
-        opened("/docs", "app_show_page", show_page, "This document as a page"),
+        make_open_operation("/openapi.json", "app_show_document", show_document, "This document"),
+        make_open_operation("/docs", "app_show_page", show_page, "This document as a page"),
     )
     described.update(openapi.document(table, read_version()))
     return table
@@ -207,6 +213,7 @@ class _Endpoint:
         operation, gateway = self._methods["GET" if request.method == "HEAD" else request.method], self._gateway
         path: str = request.scope["path"]
         request.scope[ROUTE] = operation.path
+        request.scope[parsing.BODY_FIELDS] = (operation.body or {}).get("properties", ())
         headers = dict(self._always)
         try:
             principal = await self._enters(gateway, request, operation.entrance)

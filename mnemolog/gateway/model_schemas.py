@@ -8,6 +8,7 @@ from typing import Any
 
 from pydantic import BaseModel
 from pydantic.json_schema import GenerateJsonSchema
+from pydantic_core.core_schema import WithDefaultSchema
 
 Schema = dict[str, Any]
 COMPONENTS = "#/components/schemas/"
@@ -18,6 +19,12 @@ class _Generator(GenerateJsonSchema):
         """Code generators would make a type of each field with a title."""
         del schema
         return False
+
+    def default_schema(self, schema: WithDefaultSchema) -> Schema:
+        """Leave out a default of null: some code generators take a field with a default for a required one."""
+        return {
+            key: value for key, value in super().default_schema(schema).items() if (key, value) != ("default", None)
+        }
 
 
 def describe_request(model: type[BaseModel], without: Collection[str] = ()) -> Schema:

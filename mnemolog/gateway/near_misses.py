@@ -1,4 +1,4 @@
-"""Refuse a query parameter that was meant to count and would be ignored: `?user_id=ann` would list everybody.
+"""Refuse an argument that was meant to count and would be ignored: `?user_id=ann` would list everybody.
 
 Parameters that mean nothing here, such as those of caches and proxies, are ignored.
 """
@@ -6,6 +6,7 @@ Parameters that mean nothing here, such as those of caches and proxies, are igno
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import islice
 
 from mnemolog.gateway.operations import Operation
 from mnemolog.gateway.responses import speaks_datarobot, speaks_native
@@ -39,7 +40,8 @@ def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]])
     known = [parameter.name for parameter in operation.parameters if parameter.place == "query"]
     if speaks_native(operation.path) and operation.body is not None:
         known += operation.body.get("properties", ())
-    unknown = [name for name in query if name not in known and not name.startswith(("$", "_"))]
+    own = ("_", "$") if "$filter" in known else ("_",)  # OData's parser checks its options
+    unknown = [name for name in query if name not in known and not name.startswith(own)]
     if len(unknown) > _MAX_UNKNOWN:
         detail = f"the query has more than {_MAX_UNKNOWN} parameters that mean nothing here"
         raise invalid(detail, "query")
@@ -48,11 +50,28 @@ def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]])
             raise invalid(describe_unknown("parameter", name, known), "query", name, kind="extra_forbidden")
 
 
+def refuse_near_fields(path: str, body: Mapping[str, object], known: Sequence[str]) -> None:
+    """Do the same for a body on the routes that ignore unknown fields."""
+    if speaks_native(path):
+        return
+    unknown = (name for name, value in body.items() if name not in known and value is not None)
+    for name in islice(unknown, _MAX_UNKNOWN):
+        meant = _guess_on_route(path, name, known)
+        if meant is not None and meant not in body:
+            raise invalid(describe_unknown("field", name, known), "body", name, kind="extra_forbidden")
+
+
+def _guess_on_route(path: str, name: str, known: Sequence[str]) -> str | None:
+    if speaks_datarobot(path):  # a later version of its SDK may send more, so only other spellings count
+        return next((one for one in known if normalize_name(one) == normalize_name(name)), None)
+    return guess_name(name, known)
+
+
 def _would_count(operation: Operation, name: str, known: Sequence[str], query: Mapping[str, Sequence[str]]) -> bool:
-    meant = guess_name(name, known)
-    if meant is not None and query.get(meant) == query[name]:
+    meant = _guess_on_route(operation.path, name, known)
+    if meant is not None:
+        return query.get(meant) != query[name]
+    if speaks_datarobot(operation.path):
         return False
-    if speaks_datarobot(operation.path):  # a later version of its SDK may send more
-        return meant is not None and normalize_name(meant) == normalize_name(name)
     selects = operation.method in {"GET", "DELETE"} and "{id}" not in operation.path
-    return meant is not None or guess_name(name, _MODES + _SELECTORS if selects else _MODES) is not None
+    return guess_name(name, _MODES + _SELECTORS if selects else _MODES) is not None

@@ -8,7 +8,8 @@
 4. Invalid UTF-8, numbers out of range, lone surrogates and deep nesting are the caller's mistakes, never a 500.
 5. A `Shape` is a model with the names of its fields in JSON. Only these names are translated; a caller's data inside
    `body`, `metadata` or `opts` stays unchanged.
-6. Unknown fields at the top level are ignored, as the original services do. Inside a strategy they are an error.
+6. Unknown fields at the top level are ignored, as the original services do, unless they are near misses. Inside a
+   strategy they are an error.
 """
 
 from __future__ import annotations
@@ -24,21 +25,23 @@ from urllib.parse import parse_qsl
 from pydantic import BaseModel, ValidationError
 from starlette.requests import ClientDisconnect, Request
 
-from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.text_files import text_of
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.domain.values.ids import parse_id
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.gateway.call import Call
+from mnemolog.gateway.near_misses import refuse_near_fields
 from mnemolog.gateway.responses import Problem
-from mnemolog.service.errors import Failure, FieldError, ServiceError, field_errors, invalid, missing
+from mnemolog.service.errors import Failure, FieldError, ServiceError, field_errors, invalid
+from mnemolog.service.models import parse_json_object
 
-# Well below the log's limit, because a command or fact puts a caller's JSON some levels deeper.
-MAX_DEPTH = canonical_json.NESTING_LIMIT // 2
 MAX_MEMBERS = 100
 MAX_CONTAINERS = 250_000
 """Objects and arrays in a body. An empty one takes twenty times its bytes once it is parsed."""
 _STRING = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?', re.DOTALL)
+_PASTED_NAME = re.compile(r"(?:^|&)(?:user|invokerID)=(?:[^&@]+@[\w-]+\.[\w.-]+|\+[0-9]+)(?=&|$)")
+"""An e-mail address or phone number that nobody has encoded: its plus is no space, which would be another person."""
+BODY_FIELDS = "mnemolog.body_fields"
+"""The key in the scope of a request for the fields that its route knows."""
 _READ_OFF = 16 << 20
 _PACKED = {"gzip", "x-gzip", "deflate"}
 _EITHER, _BARE = 47, -15
@@ -51,7 +54,7 @@ _MAX_DIGITS = 15
 
 async def body(request: Request, limit: int) -> bytes:
     """Return the body of a request, unpacked and in UTF-8. Raises Problem if it is longer than `limit` bytes."""
-    raw = await _received(request, limit)
+    raw = await _read_body(request, limit)
     packed = request.headers.get("content-encoding", "").strip().lower()
     if packed not in {"", "identity"}:
         raw = _unpacked(raw, packed, limit)
@@ -120,7 +123,7 @@ def _too_long(limit: int) -> str:
     return f"the body is longer than {limit} bytes; send less at once"
 
 
-async def _received(request: Request, limit: int) -> bytes:
+async def _read_body(request: Request, limit: int) -> bytes:
     """Return the body as received."""
     declared = request.headers.get("content-length", "")
     if not (declared.isascii() and declared.isdigit() and _exceeds(declared, limit + _READ_OFF)):
@@ -147,26 +150,16 @@ async def parse_body(call: Call, limit: int | None = None) -> dict[str, Any]:
     """
     raw = await body(call.request, limit or call.gateway.settings.max_body)
     call.context.request_bytes = len(raw)
-    if not raw.strip():
-        return {}
-    try:
-        value, depth = canonical_json.measured(raw)
-    except ValueError as error:
-        message = f"the body is not valid JSON: {str(error)[:200]}"
-        raise invalid(message, "body", kind="json_invalid") from None
-    if not isinstance(value, dict):
-        message = "the body must be a JSON object"
-        raise invalid(message, "body", kind="dict_type")
-    if depth > MAX_DEPTH:
-        message = f"the JSON is nested deeper than {MAX_DEPTH} levels"
-        raise invalid(message, "body", kind="json_invalid")
-    return value
+    document = parse_json_object(raw)
+    refuse_near_fields(call.request.scope["path"], document, list(call.request.scope[BODY_FIELDS]))
+    return document
 
 
 def query(request: Request) -> dict[str, list[str]]:
     """Return the parameters of the query string, each with all its values in order."""
     try:
         raw = bytes(request.scope["query_string"]).decode()
+        raw = _PASTED_NAME.sub(lambda pair: pair[0].replace("+", "%2B"), raw)
         pairs = parse_qsl(raw, keep_blank_values=True, errors="strict")
     except ValueError:
         message = "the query string is not valid UTF-8"
@@ -198,14 +191,6 @@ def parse_int(parameters: dict[str, list[str]], name: str, *, least: int, most: 
     return number
 
 
-def known(identifier: str, noun: str) -> str:
-    """Return a valid id in lower case. Otherwise, raise the same Problem as for an id that does not exist."""
-    plain = identifier.lower()  # some programs write UUIDs in upper case
-    if parse_id(plain) != plain:
-        raise missing(noun)
-    return plain
-
-
 def _exceeds(digits: str, limit: int) -> bool:
     return len(digits) > _MAX_DIGITS or int(digits) > limit
 
@@ -227,7 +212,7 @@ class Shape(Generic[Model]):
         return {field: document[wire] for wire, field in self.names.items() if wire in document}
 
 
-def tried(shape: Shape[Model], document: Any, *at: str | int) -> Model | list[FieldError]:
+def _validate_shape(shape: Shape[Model], document: Any, *at: str | int) -> Model | list[FieldError]:
     """Return the model in a document, or a list of mistakes."""
     if not isinstance(document, dict):
         return [FieldError(type="dict_type", loc=list(at), msg="must be a JSON object")]
@@ -239,7 +224,7 @@ def tried(shape: Shape[Model], document: Any, *at: str | int) -> Model | list[Fi
 
 def take(shape: Shape[Model], document: Any, *at: str | int) -> Model:
     """Return the model in a document. Raises Problem with all mistakes."""
-    found = tried(shape, document, *(at or ("body",)))
+    found = _validate_shape(shape, document, *(at or ("body",)))
     if isinstance(found, list):
         raise ServiceError(Reason.INVALID, fields=found)
     return found
@@ -248,7 +233,7 @@ def take(shape: Shape[Model], document: Any, *at: str | int) -> Model:
 def take_both(first: Shape[Model], second: Shape[Other], document: Any, *at: str | int) -> tuple[Model, Other]:
     """Return the two models in a document. Raises Problem with the mistakes in both."""
     at = at or ("body",)
-    one, two = tried(first, document, *at), tried(second, document, *at)
+    one, two = _validate_shape(first, document, *at), _validate_shape(second, document, *at)
     if isinstance(one, list) or isinstance(two, list):
         entries = [*(one if isinstance(one, list) else []), *(two if isinstance(two, list) else [])]
         raise ServiceError(Reason.INVALID, fields=entries)
@@ -259,7 +244,7 @@ def take_each(shape: Shape[Model], items: Sequence[Any], *at: str | int) -> tupl
     """Return the models in a list. Raises Problem with the mistakes in all of its items."""
     taken, entries = [], []
     for index, item in enumerate(items):
-        found = tried(shape, item, *at, index)
+        found = _validate_shape(shape, item, *at, index)
         if isinstance(found, list):
             entries += found
         else:

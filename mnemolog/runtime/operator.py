@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import secrets
-import uuid
 from collections.abc import Sequence
 from typing import Protocol
 
@@ -14,13 +13,13 @@ from mnemolog.domain.aggregates.access import RIGHTS
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.ports.usage import Usage
-from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
 from mnemolog.domain.values.schema import Command
 from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
+from mnemolog.service.bus import EnvelopeFactory
 from mnemolog.service.context import Context, Principal
 
 ACTOR = "operator/cli"
@@ -73,13 +72,9 @@ def operator_context(tenant: str) -> Context:
 
 
 def envelope_of(tenant: str, command: Command) -> Envelope:
-    """Return the envelope of an operator's command. Raises CommandRejected if its target cannot exist."""
-    identifier = str(uuid.uuid4())
-    slot = slot_of_command(tenant, identifier, command)
-    if slot is None:
-        message = "there is nothing with this id"
-        raise CommandRejected(message)
-    return Envelope(identifier, tenant, ACTOR, slot, secrets.token_bytes(32), command)
+    """Return the envelope of an operator's command. Raises ServiceError if its target cannot exist."""
+    ctx, factory = operator_context(tenant), EnvelopeFactory(secrets.token_bytes)
+    return factory.make_envelope(ctx, factory.make_id(ctx), command)
 
 
 def accepted(outcome: Outcome) -> Accepted:

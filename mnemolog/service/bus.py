@@ -28,15 +28,44 @@ _SURELY_FITS = COMMAND_LIMIT // 100
 _STEPS_AT_ONCE = 20
 
 
-class CommandBus:
-    """The way of all commands from a use case to the log. `entropy` returns the given number of random bytes.
+class EnvelopeFactory:
+    """Gives commands their ids and envelopes. `entropy` returns the given number of random bytes."""
+
+    def __init__(self, entropy: Callable[[int], bytes]) -> None:
+        self._entropy = entropy
+
+    def make_id(self, ctx: Context, part: int | str = 0) -> str:
+        """Return the id for a command of this call."""
+        key = ctx.idempotency_key
+        if key is None:
+            return str(uuid.UUID(bytes=self._entropy(16), version=4))
+        if not key.strip():
+            detail = "must not be blank"
+            raise invalid(detail, "header", "Idempotency-Key")
+        return command_id(ctx.tenant, ctx.principal.actor, f"{key}\n{part}" if part else key)
+
+    def make_envelope(self, ctx: Context, identifier: str, command: Command, noun: str = "thing") -> Envelope:
+        """Return the envelope of a command. Raises ServiceError if its target cannot exist, or if it is too large."""
+        slot = slot_of_command(ctx.tenant, identifier, command)
+        if slot is None:
+            raise missing(noun)
+        trace = trace_of(ctx.traceparent)
+        envelope = Envelope(identifier, ctx.tenant, ctx.principal.actor, slot, self._entropy(32), command, trace)
+        small = ctx.request_bytes is not None and ctx.request_bytes <= _SURELY_FITS
+        if not small and len(encode_command(envelope).value or b"") > COMMAND_LIMIT:
+            raise ServiceError(Reason.TOO_LARGE, f"the command is longer than {COMMAND_LIMIT} bytes; send less at once")
+        return envelope
+
+
+class CommandBus(EnvelopeFactory):
+    """The way of all commands from a use case to the log.
 
     The commands of one call differ in their `part`, a number or a name: with an idempotency key it decides the id.
     """
 
     def __init__(self, propose: Propose, entropy: Callable[[int], bytes]) -> None:
+        super().__init__(entropy)
         self._propose = propose
-        self._entropy = entropy
 
     async def send(self, ctx: Context, command: Command, noun: str = "thing", *, part: int | str = 0) -> Accepted:
         """Send a command. Raises ServiceError if it is not accepted; `noun` says what it is about."""
@@ -86,28 +115,6 @@ class CommandBus:
                 result = replace(result, detail=f"{result.detail} (command {envelope.id})")
             results.append(result)
         return results
-
-    def make_id(self, ctx: Context, part: int | str = 0) -> str:
-        """Return the id for a command of this call."""
-        key = ctx.idempotency_key
-        if key is None:
-            return str(uuid.UUID(bytes=self._entropy(16), version=4))
-        if not key.strip():
-            detail = "must not be blank"
-            raise invalid(detail, "header", "Idempotency-Key")
-        return command_id(ctx.tenant, ctx.principal.actor, f"{key}\n{part}" if part else key)
-
-    def make_envelope(self, ctx: Context, identifier: str, command: Command, noun: str = "thing") -> Envelope:
-        """Return the envelope of a command. Raises ServiceError if its target cannot exist, or if it is too large."""
-        slot = slot_of_command(ctx.tenant, identifier, command)
-        if slot is None:
-            raise missing(noun)
-        trace = trace_of(ctx.traceparent)
-        envelope = Envelope(identifier, ctx.tenant, ctx.principal.actor, slot, self._entropy(32), command, trace)
-        small = ctx.request_bytes is not None and ctx.request_bytes <= _SURELY_FITS
-        if not small and len(encode_command(envelope).value or b"") > COMMAND_LIMIT:
-            raise ServiceError(Reason.TOO_LARGE, f"the command is longer than {COMMAND_LIMIT} bytes; send less at once")
-        return envelope
 
 
 def propose_each(submit: Callable[[Envelope], Awaitable[Outcome]]) -> Propose:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Annotated, Any, TypeVar, get_args
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError, model_validator
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.outcomes import Reason
@@ -18,6 +18,7 @@ Timestamp = Annotated[str, Field(json_schema_extra={"format": "date-time"})]
 """A time in a result, as `domain.values.times.to_text` writes it."""
 MAX_DEPTH = canonical_json.NESTING_LIMIT // 2
 """Well below the log's limit, because a command or fact puts a caller's JSON some levels deeper."""
+_MAX_FIELDS = 32
 _STORED_NAMES = {"text": "content"}
 
 
@@ -37,6 +38,14 @@ class RequestModel(BaseModel):
     """The arguments of a use case. An unknown field is refused, because a misspelt one would be ignored silently."""
 
     model_config = ConfigDict(frozen=True, strict=True, extra="forbid", defer_build=True)
+
+    @model_validator(mode="before")
+    @classmethod
+    def _count_fields(cls, given: Any) -> Any:
+        if isinstance(given, dict) and len(given) > _MAX_FIELDS:  # pydantic would build an error for each
+            message = f"there are only these fields: {', '.join(cls.model_fields)}"
+            raise ValueError(message)
+        return given
 
 
 class ResultModel(BaseModel):

@@ -120,7 +120,7 @@ def issue(gateway: Gateway, client: ClientRow, tenant: str) -> dict[str, Any]:
 
 async def _by_token(gateway: Gateway, credential: str) -> Principal | None:
     row = await gateway.ports.queries.token(hashlib.sha256(credential.encode("latin-1")).hexdigest())
-    if row is None or ended(gateway, row):
+    if row is None or has_expired(gateway, row):
         return None
     user = row["user"]
     if row.get("user_sha256") is not None and (user := user_in(credential)) is None:
@@ -128,7 +128,7 @@ async def _by_token(gateway: Gateway, credential: str) -> Principal | None:
     return Principal(row["tenant"], f"token/{row['id']}", user, token_rights(user, row["roles"]))
 
 
-def ended(gateway: Gateway, row: ClientRow | TokenRow) -> bool:
+def has_expired(gateway: Gateway, row: ClientRow | TokenRow) -> bool:
     """Return whether a credential has expired."""
     ends = row.get("ends")
     return ends is not None and gateway.ports.clock() >= ends
@@ -139,7 +139,7 @@ async def _by_client(gateway: Gateway, credential: str) -> Principal | None:
     if claims is None:
         return None
     for row in await gateway.ports.queries.clients(claims["sub"], claims["zone"]):
-        if row["tenant"] == claims["zone"] and row["created"] == claims["made"] and not ended(gateway, row):
+        if row["tenant"] == claims["zone"] and row["created"] == claims["made"] and not has_expired(gateway, row):
             rights = client_rights(row["roles"], admin=row["admin"])
             return Principal(claims["tenant"], f"client/{row['id']}", rights=rights)
     return None
@@ -147,7 +147,7 @@ async def _by_client(gateway: Gateway, credential: str) -> Principal | None:
 
 def _claims(gateway: Gateway, credential: str) -> dict[str, Any] | None:
     try:
-        claims = _verified(credential, gateway.settings.token_key)
+        claims = _verify_token(credential, gateway.settings.token_key)
         # Checked by our own clock, so that tests can set the time.
         return claims if gateway.ports.clock() < int(claims["exp"]) * SECOND else None
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
@@ -155,7 +155,7 @@ def _claims(gateway: Gateway, credential: str) -> dict[str, Any] | None:
 
 
 @lru_cache(1_024)  # a client sends the same token for hours; invalid tokens are not cached
-def _verified(credential: str, key: bytes) -> dict[str, Any]:
+def _verify_token(credential: str, key: bytes) -> dict[str, Any]:
     """Return the claims of a token that was signed with this key. Raises an exception if it is invalid."""
     options: Any = {"verify_exp": False, "verify_iat": False, "require": ["sub", "tenant", "zone", "made", "exp"]}
     claims: dict[str, Any] = jwt.decode(credential, key, [_ALGORITHM], options)

@@ -56,12 +56,12 @@ async def token(call: Call) -> Response:
     if call.gateway.settings.no_auth:
         return answer(_for_nobody(call.gateway), headers=_UNCACHED)
     try:
-        return await _granted(call, form)
+        return await _grant_token(call, form)
     except Unavailable:
         return _refuse("temporarily_unavailable", "the credentials cannot be read now; try again shortly", 503)
 
 
-async def _granted(call: Call, form: dict[str, list[str]]) -> Response:
+async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
     for credentials in _credentials(call.request, form):
         client = await matching(call.gateway, credentials)
         if client is None:
@@ -106,7 +106,7 @@ async def matching(gateway: Gateway, credentials: ClientCredentials) -> ClientRo
         return None
     found = None
     for row in await gateway.ports.queries.clients(credentials.client):
-        if hmac.compare_digest(row["secret_sha256"], given) and not authentication.ended(gateway, row):
+        if hmac.compare_digest(row["secret_sha256"], given) and not authentication.has_expired(gateway, row):
             found = row
     return found
 

@@ -51,15 +51,15 @@ class Limits:
             if len(self._buckets) >= _MOST:
                 self._tidy(now)
             bucket = self._buckets[tenant] = _Bucket(self._burst, now)
-        bucket.tokens, bucket.at = self._filled(bucket, now), now
+        bucket.tokens, bucket.at = self._count_tokens(bucket, now), now
         if bucket.tokens >= 1:
             bucket.tokens -= 1
             return 0
         return max(1, math.ceil((1 - bucket.tokens) / self._rate))
 
-    def _filled(self, bucket: _Bucket, now: int) -> float:
+    def _count_tokens(self, bucket: _Bucket, now: int) -> float:
         """Return the tokens in a bucket now. If the clock was set back, none are added."""
         return min(self._burst, bucket.tokens + self._rate * max(0, now - bucket.at) / SECOND)
 
     def _tidy(self, now: int) -> None:
-        self._buckets = {t: b for t, b in self._buckets.items() if self._filled(b, now) < self._burst}
+        self._buckets = {t: b for t, b in self._buckets.items() if self._count_tokens(b, now) < self._burst}

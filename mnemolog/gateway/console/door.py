@@ -24,7 +24,7 @@ from mnemolog.domain.aggregates.access import RIGHTS, client_rights, token_right
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.auth import oauth
-from mnemolog.gateway.auth.authentication import NOBODY, AuthScheme, authenticate, ended
+from mnemolog.gateway.auth.authentication import NOBODY, AuthScheme, authenticate, has_expired
 from mnemolog.gateway.auth.identity import asked_tenant
 from mnemolog.gateway.call import Call, Gateway
 from mnemolog.gateway.console.issuer_login import LONGEST, IssuerLogin, Spent
@@ -33,6 +33,8 @@ from mnemolog.gateway.responses import Problem, answer, nothing
 from mnemolog.service.context import Principal
 from mnemolog.service.errors import Failure, invalid
 
+_BODY_LIMIT = 64 << 10
+"""Bytes that somebody may send before signing in."""
 API = "/console/api"
 OPERATOR = "operator/console"
 _LONGEST = 12 * 3_600
@@ -94,7 +96,7 @@ class ConsoleAuth:
         """Return who is signed in, and extend the session; otherwise return the ways to sign in."""
         if self._gateway.settings.no_auth:
             everybody = await authenticate(self._gateway, call.request, "either")
-            return answer(_told(everybody) | {"open": True})
+            return answer(_describe_principal(everybody) | {"open": True})
         found = await self._signed_in(call.request)
         if found is None:
             issuer = self._gateway.issuer
@@ -103,12 +105,12 @@ class ConsoleAuth:
             return answer({"error": {"code": "401", "message": "nobody is signed in", "ways": ways, **place}}, 401)
         principal, claims = found
         more = {"speaker": principal.speaker, "by": claims["by"], "until": to_text(_ends(claims) * SECOND)}
-        response = answer(_told(principal) | more)
+        response = answer(_describe_principal(principal) | more)
         return self._keep(call.request, response, claims)
 
     async def sign_in(self, call: Call) -> Response:
         """Start a session, given a one-time link, a token, a client's id and secret, or what an OIDC issuer sent."""
-        said = await parsing.parse_body(call)
+        said = await parsing.parse_body(call, _BODY_LIMIT)
         given = {name: said.get(name) for name in _SENT}
         if any(not isinstance(value, str) for value in given.values() if value is not None):
             message = "once, token, client, secret, code, state and issuer are texts"
@@ -125,7 +127,7 @@ class ConsoleAuth:
 
     async def begin(self, call: Call) -> Response:
         """Return where to sign in at the OIDC issuer. The issuer sends the browser back to the page."""
-        page = (await parsing.parse_body(call)).get("page")
+        page = (await parsing.parse_body(call, _BODY_LIMIT)).get("page")
         begun = await self._login.begin(page, call.request.headers.get("origin"))
         response = answer({"url": begun.url})
         _send(call.request, response, "-issuer", begun.cookie, LONGEST)
@@ -182,22 +184,24 @@ class ConsoleAuth:
         if claims["by"] == "link":
             return Principal(claims["tenant"], OPERATOR, rights=RIGHTS)
         if claims["by"] == "issuer":
-            return self._vouched(claims)
+            return self._find_issuer_principal(claims)
         if claims["by"] == "token":
             row = await self._gateway.ports.queries.token(claims["sha256"])
-            if row is None or ended(self._gateway, row):
+            if row is None or has_expired(self._gateway, row):
                 return None
             user = row["user"] if row.get("user_sha256") is None else claims["user"]
             if user is None and row.get("user_sha256") is not None:
                 return None
             return Principal(row["tenant"], f"token/{row['id']}", user, token_rights(user, row["roles"]))
         for one in await self._gateway.ports.queries.clients(claims["client"]):
-            if (one["tenant"], one["created"]) == (claims["zone"], claims["made"]) and not ended(self._gateway, one):
+            if (one["tenant"], one["created"]) == (claims["zone"], claims["made"]) and not has_expired(
+                self._gateway, one
+            ):
                 rights = client_rights(one["roles"], admin=one["admin"])
                 return Principal(claims["tenant"], f"client/{one['id']}", rights=rights)
         return None
 
-    def _vouched(self, claims: dict[str, Any]) -> Principal | None:
+    def _find_issuer_principal(self, claims: dict[str, Any]) -> Principal | None:
         """Return whom an issuer let in, or None if the settings no longer trust it, or not with this tenant."""
         issuer, tenant = self._gateway.issuer, claims["tenant"]
         if issuer is None or issuer.url != claims["issuer"] or (issuer.tenants and tenant not in issuer.tenants):
@@ -244,7 +248,7 @@ def _refuse_others(request: Request) -> None:
         raise Problem(Failure.MEDIA_TYPE, "send JSON, and say so: Content-Type: application/json")
 
 
-def _told(principal: Principal) -> dict[str, Any]:
+def _describe_principal(principal: Principal) -> dict[str, Any]:
     return {
         "tenant": principal.tenant,
         "name": principal.actor,

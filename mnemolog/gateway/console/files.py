@@ -40,7 +40,7 @@ def _names() -> tuple[str, ...]:
 
 
 @cache
-def _version() -> str:
+def _hash_files() -> str:
     return hashlib.sha256(b"".join((_FOLDER / name).read_bytes() for name in _names())).hexdigest()[:16]
 
 
@@ -48,14 +48,14 @@ def _version() -> str:
 def _read(name: str) -> tuple[bytes, str]:
     content = (_FOLDER / name).read_bytes()
     if name == PAGE:
-        content = content.replace(b'"console/', f'"console/{_version()}/'.encode())
+        content = content.replace(b'"console/', f'"console/{_hash_files()}/'.encode())
     return content, f'"{hashlib.sha256(content).hexdigest()[:32]}"'
 
 
 def file(request: Request, name: str) -> Response:
     """Return a file of the console, or 304 if the browser has it already."""
     content, tag = _read(name)
-    kept = request.path_params.get("version") == _version()
+    kept = request.path_params.get("version") == _hash_files()
     headers = {**HEADERS, "cache-control": "max-age=31536000, immutable" if kept else "no-cache", "etag": tag}
     if tag in request.headers.get("if-none-match", ""):
         return Response(status_code=304, headers=headers)
@@ -69,10 +69,10 @@ def routes() -> list[Route]:
         return file(request, PAGE)
 
     def part(name: str) -> Route:
-        async def shown(request: Request) -> Response:
+        async def serve_file(request: Request) -> Response:
             return file(request, name)
 
-        return Route(f"/console/{{version}}/{name}", shown)
+        return Route(f"/console/{{version}}/{name}", serve_file)
 
     async def without_slash(request: Request) -> Response:
         del request

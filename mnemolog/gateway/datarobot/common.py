@@ -18,6 +18,7 @@ from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.errors import ServiceError, missing
+from mnemolog.service.ownership import normalize_id
 
 PAGE = 100
 SPACE = "memory space"
@@ -52,12 +53,12 @@ def listed(items: Sequence[Mapping[str, Any]], page: Paging, total: int) -> Resp
 
 def space_id(call: Call) -> str:
     """Return the id of the space in the path."""
-    return parsing.known(call.request.path_params["space"], SPACE)
+    return normalize_id(call.request.path_params["space"], SPACE)
 
 
 def session_id(call: Call) -> str:
     """Return the id of the session in the path."""
-    return parsing.known(call.request.path_params["session"], SESSION)
+    return normalize_id(call.request.path_params["session"], SESSION)
 
 
 async def readable_space(call: Call, identifier: str) -> SpaceRow:

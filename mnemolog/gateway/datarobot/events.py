@@ -48,7 +48,7 @@ async def append(call: Call) -> Response:
     event = take(NEW_EVENT, _clean(await parsing.parse_body(call)))
     target = await session_target(call)
     accepted = await call.send(commands.AppendEvents(target=target, parts=(event,)), SESSION)
-    return answer((await _written(call, target, accepted))[0], 201)
+    return answer((await _load_written_events(call, target, accepted))[0], 201)
 
 
 async def append_batch(call: Call) -> Response:
@@ -56,7 +56,7 @@ async def append_batch(call: Call) -> Response:
     events = take_each(NEW_EVENT, await _batch(call), "body", "events")
     target = await session_target(call)
     accepted = await call.send(commands.AppendEvents(target=target, parts=events), SESSION)
-    return answer({"items": await _written(call, target, accepted)}, 201)
+    return answer({"items": await _load_written_events(call, target, accepted)}, 201)
 
 
 async def update(call: Call) -> Response:
@@ -71,7 +71,7 @@ async def update(call: Call) -> Response:
     change = take(EVENT_CHANGE, {name: document[name] for name in _FIELDS if name in document} | fields)
     target = await session_target(call)
     accepted = await call.send(commands.UpdateEvents(target=target, parts=(change,)), SESSION)
-    return answer((await _written(call, target, accepted))[0])
+    return answer((await _load_written_events(call, target, accepted))[0])
 
 
 async def update_batch(call: Call) -> Response:
@@ -88,7 +88,7 @@ async def update_batch(call: Call) -> Response:
             _check_time(change.created_at, "body", "events", index, "createdAt")
     target = await session_target(call)
     accepted = await call.send(commands.UpdateEvents(target=target, parts=changes), SESSION)
-    return answer({"items": await _written(call, target, accepted)})
+    return answer({"items": await _load_written_events(call, target, accepted)})
 
 
 async def delete(call: Call) -> Response:
@@ -160,7 +160,7 @@ def _check_time(text: str, *loc: str | int) -> None:
         raise invalid(message, *loc, kind="datetime_parsing") from None
 
 
-async def _written(call: Call, target: commands.SessionTarget, accepted: Accepted) -> list[dict[str, Any]]:
+async def _load_written_events(call: Call, target: commands.SessionTarget, accepted: Accepted) -> list[dict[str, Any]]:
     """Return the events of a write as they are now, without deleted ones. Raises Problem if all are deleted."""
     if accepted.repeated:
         await readable_session(call, target.space, target.session)

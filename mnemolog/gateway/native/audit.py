@@ -65,10 +65,10 @@ async def show_history(call: Call) -> Response:
 
     async def find(audits: Audits, told: OnProgress) -> Json:
         found = await audits.history(question, told)
-        _used(call, question, len(found["entries"]))
+        _record_usage(call, question, len(found["entries"]))
         return found
 
-    return await _answered(call, find)
+    return await _run_audit(call, find)
 
 
 async def show_state(call: Call) -> Response:
@@ -81,10 +81,10 @@ async def show_state(call: Call) -> Response:
 
     async def find(audits: Audits, told: OnProgress) -> Json:
         found = await audits.state(question, as_of, told)
-        _used(call, question, len(found["rows"]))
+        _record_usage(call, question, len(found["rows"]))
         return found
 
-    return await _answered(call, find)
+    return await _run_audit(call, find)
 
 
 async def search_past(call: Call) -> Response:
@@ -97,7 +97,7 @@ async def search_past(call: Call) -> Response:
         call.record_usage("audit", len(found["value"]), agent=asked.agent, invoker=asked.invoker, query=asked.query)
         return found
 
-    return await _answered(call, find)
+    return await _run_audit(call, find)
 
 
 async def show_usage(call: Call) -> Response:
@@ -126,7 +126,7 @@ def _question(call: Call) -> AuditQuestion:
     return AuditQuestion(call.principal.tenant, **{name: parsing.last(asked, wire) for wire, name in names.items()})
 
 
-def _used(call: Call, question: AuditQuestion, found: int) -> None:
+def _record_usage(call: Call, question: AuditQuestion, found: int) -> None:
     stream = question.stream if question.command is None else f"command/{question.command}"
     call.record_usage("audit", found, agent=question.agent, invoker=question.invoker, stream=stream)
 
@@ -140,29 +140,29 @@ def _instant(asked: dict[str, list[str]], name: str) -> int | None:
         raise invalid(message, "query", name) from None
 
 
-async def _answered(call: Call, find: Find) -> Response:
+async def _run_audit(call: Call, find: Find) -> Response:
     audits = call.ports.audits
     if audits is None:
         raise Problem(Failure.AWAY, "this server answers no audits")
     if LINES in call.request.headers.get("accept", ""):
-        return StreamingResponse(_told(audits, find), media_type=LINES)
+        return StreamingResponse(_stream_progress(audits, find), media_type=LINES)
     try:
         return answer(await find(audits, silent))
     except NotAsked as error:
         raise Problem(Reason.INVALID, str(error)) from None
 
 
-async def _told(audits: Audits, find: Find) -> AsyncIterator[bytes]:
+async def _stream_progress(audits: Audits, find: Find) -> AsyncIterator[bytes]:
     """Yield lines: the progress, which the audit's thread reports, then the result."""
     loop, said = asyncio.get_running_loop(), asyncio.Queue[Json | None]()
 
-    def tell(what: str, done: int, whole: int) -> None:
+    def report_progress(what: str, done: int, whole: int) -> None:
         if what != "embedding" and whole:  # not the number of facts: it would reveal other tenants'
             done, whole = 100 * done // whole, 100
         progress = {"what": what, "done": done, "of": whole or None}
         loop.call_soon_threadsafe(said.put_nowait, {"progress": progress})
 
-    finding = asyncio.ensure_future(find(audits, tell))
+    finding = asyncio.ensure_future(find(audits, report_progress))
     finding.add_done_callback(lambda _: said.put_nowait(None))
     try:
         while (line := await said.get()) is not None:

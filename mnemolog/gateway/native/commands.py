@@ -92,7 +92,7 @@ async def _documents(call: Call, *, batch: bool) -> Sequence[Any]:
 async def _envelope(call: Call, document: Any, index: int | None) -> Envelope:
     """Return the checked command of an event. Raises Problem, which names the item of a batch."""
     try:
-        return await _checked(call, document)
+        return await _check_event(call, document)
     except Malformed as error:
         raise invalid(str(error), "body", *(() if index is None else (index,))) from None
     except ServiceError as problem:
@@ -102,7 +102,7 @@ async def _envelope(call: Call, document: Any, index: int | None) -> Envelope:
         raise Problem(problem.reason, detail) from None
 
 
-async def _checked(call: Call, document: Any) -> Envelope:
+async def _check_event(call: Call, document: Any) -> Envelope:
     event, command = cloud_event.read(document)
     principal = call.principal
     if event.tenant is not None and event.tenant != principal.tenant:

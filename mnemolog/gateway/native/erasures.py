@@ -31,6 +31,7 @@ from mnemolog.gateway.parsing import Shape, schema_of, take
 from mnemolog.gateway.responses import Problem, answer, nothing
 from mnemolog.gateway.sap.handlers import RETENTION
 from mnemolog.service.errors import Failure, invalid
+from mnemolog.service.ownership import normalize_id
 
 _MANY = {"memory": "memories", "message": "messages", "session": "sessions", "space": "spaces"}
 _CATEGORIES: tuple[tuple[Category, str], ...] = (("memories", "memory_days"), ("messages", "message_days"))
@@ -100,7 +101,7 @@ async def erase(call: Call) -> Response:
             accepted = await call.send(EraseOwner(target=owner), "owner")
             return answer({"kind": "owner", "id": own_id(accepted.facts[0].stream)}, 202)
         case ErasureRequest(kind=kind, id=named):
-            identifier = parsing.known(named or "", kind)
+            identifier = normalize_id(named or "", kind)
             await call.send(Erase(target=ThingTarget.model_validate({"kind": kind, "id": identifier})), kind)
             return answer({"kind": kind, "id": identifier}, 202)
 

@@ -38,7 +38,7 @@ async def show_overview(call: Call) -> Response:
     ]
     said = await integrity(call)
     if said:
-        checks.append(_whole(said))
+        checks.append(_describe_integrity(said))
     counts: Json = {}
     if "log" not in reasons:
         counts = {
@@ -101,7 +101,7 @@ def _check(name: str, wrong: str | None, well: str, late: str = "") -> Json:
     return {"name": name, "status": status, "text": wrong or late or well}
 
 
-def _whole(said: Mapping[str, object]) -> Json:
+def _describe_integrity(said: Mapping[str, object]) -> Json:
     """Return the check of log and views: when they were last whole, and what to do if they are not."""
     differs = f"{said['differs']} {said['advice']}" if "differs" in said else None
     well = "log and views are whole" if said["whole"] else "log and views are being looked through for the first time"

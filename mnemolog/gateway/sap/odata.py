@@ -72,12 +72,12 @@ def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
             _expect(tokens, at + 3, "mark", "a comma", (",",))
             literal = _expect(tokens, at + 4, "text", "a text in single quotes")
             _expect(tokens, at + 5, "mark", "a closing bracket", (")",))
-            contains.append(Match(field.value, _unquoted(literal)))
+            contains.append(Match(field.value, _unquote_token(literal)))
             at += 6
         else:
             name = _expect(tokens, at, "word", f"contains(…) or one of {', '.join(fields)}", tuple(fields))
             _expect(tokens, at + 1, "word", "eq", ("eq",))
-            value = _unquoted(_expect(tokens, at + 2, "text", "a text in single quotes"))
+            value = _unquote_token(_expect(tokens, at + 2, "text", "a text in single quotes"))
             possible = possible and equal.setdefault(fields[name.value], value) == value
             at += 3
         if tokens[at].kind == "end":
@@ -119,7 +119,7 @@ def _fail(wanted: str, at: int) -> NoReturn:
     raise invalid(message, "query", "$filter")
 
 
-def _unquoted(token: FilterToken) -> str:
+def _unquote_token(token: FilterToken) -> str:
     return token.value[1:-1].replace("''", "'")
 
 

@@ -1,0 +1,50 @@
+"""The real services on a folder, shared by the tests of a module. Each test has a tenant of its own."""
+
+import asyncio
+import json
+import uuid
+
+import pytest
+
+from mnemolog.runtime.command_signing import Signatory
+from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.models import dump_result
+
+
+@pytest.fixture(scope="module")
+def parts(tmp_path_factory):
+    settings = Settings(data=tmp_path_factory.mktemp("service"), model="hashing", no_auth=True, tenant_rate=0)
+    with Parts(settings, Folder(settings.data), Signatory(settings)) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def run(parts):
+    """Return a function that runs a coroutine on the one loop that uses the parts."""
+    with asyncio.Runner() as runner:
+        yield runner.run
+
+
+@pytest.fixture
+def context():
+    """Return a function that makes the context of a program's call, or of a person's."""
+    tenant = uuid.uuid4().hex
+
+    def make(user=None, key=None, right=None):
+        rights = frozenset([right or ("person" if user else "program")])
+        return Context(Principal(tenant, f"token/{user}", user, rights), key)
+
+    return make
+
+
+@pytest.fixture
+def call(parts, run, context):
+    """Return a function that calls a use case, by default as a program, and returns its result as JSON."""
+
+    def call_use_case(operation, ctx=None, /, **arguments):
+        return json.loads(dump_result(run(parts.services.call(ctx or context(), operation, arguments))) or "null")
+
+    return call_use_case

@@ -1,0 +1,69 @@
+"""What HTTP adds to the use cases: arguments in queries and bodies are understood or refused, never dropped."""
+
+import httpx
+import pytest
+
+pytestmark = pytest.mark.unit
+OWNER = {"agentID": "a", "invokerID": "ann"}
+
+
+@pytest.fixture(scope="module")
+def send(parts, run):
+    client = httpx.AsyncClient(transport=httpx.ASGITransport(parts.app), base_url="http://localhost")
+    return lambda method, url, body=None: run(client.request(method, url, json=body))
+
+
+@pytest.mark.parametrize(
+    ("method", "url", "body", "named"),
+    [
+        ("GET", "/memories?user_id=ann", None, "`user`"),
+        ("GET", "/memories?User=ann", None, "`user`"),
+        ("GET", "/memories?metadata.topic=ui", None, "`where`"),
+        ("GET", "/memories?offset=50", None, "`after`"),
+        ("GET", "/memories?q=tea", None, "no such parameter"),
+        ("GET", "/memories?user=ann&user=bob", None, "several times"),
+        ("DELETE", "/conversations/c?user=ann&agentId=a", None, "`agent`"),
+        ("DELETE", "/conversations/c?user=ann&dry_run=true", None, "no such parameter"),
+        ("DELETE", "/people/ann?agent=a", None, "no such parameter"),
+        ("POST", "/mcp?user_id=ann", {}, "`user`"),
+        ("GET", "/v1/memories?top=1", None, "`$top`"),
+        ("GET", "/v1/memories?invokerID=ann", None, "$filter"),
+        ("GET", "/audit/usage?user=ann", None, "`invokerID`"),
+        ("GET", "/api/v2/memory/?deduplication_key=k", None, "`deduplicationKey`"),
+        ("POST", "/api/v2/memory/new/", {"deduplication_key": "k"}, "`deduplicationKey`"),
+        ("POST", "/v1/memories/search", {**OWNER, "query": "likes", "limit": 1}, "`top`"),
+        ("PATCH", "/v1/admin/retentionConfig", {"messageDays": 9, "memory_days": 9}, "`memoryDays`"),
+        ("PATCH", "/v1/admin/retentionConfig", {}, "give messageDays, memoryDays or usageLogDays"),
+    ],
+)
+def test_a_near_miss_is_refused_with_the_right_name(send, method, url, body, named):
+    response = send(method, url, body)
+    assert response.status_code in {400, 422}
+    assert named in response.text
+
+
+@pytest.mark.parametrize("more", ["_=17", "t=17", "utm_source=x", "api-version=1", "offset=0", "user_id=cy", "user=cy"])
+def test_a_parameter_that_changes_nothing_is_ignored(send, more):
+    entry = send("POST", "/memories", {"user": "cy", "key": "k", "text": "a"}).json()
+    assert send("GET", f"/memories?user=cy&{more}").json()["items"] == [entry]
+
+
+def test_an_argument_counts_wherever_it_is_sent(send):
+    entry = send("POST", "/memories?agent=planner", {"user": "di", "text": "a"}).json()
+    send("POST", "/memories", {"user": "di", "text": "b"})
+    assert send("GET", "/memories", {"user": "di", "agent": "planner"}).json()["items"] == [entry]
+    assert send("DELETE", f"/memories/{entry['id']}?expected=2").status_code == 409
+
+
+@pytest.mark.parametrize(
+    ("pasted", "user"),
+    [
+        ("ann+work@example.org", "ann+work@example.org"),
+        ("+4917012345", "+4917012345"),
+        ("Ann+Lee", "Ann Lee"),
+        ("ann+home%40example.org", "ann home@example.org"),
+    ],
+)
+def test_a_pasted_address_keeps_its_plus_and_an_encoded_name_its_space(send, pasted, user):
+    entry = send("POST", "/memories", {"user": user, "text": "a"}).json()
+    assert send("GET", f"/memories?user={pasted}&limit=9").json()["items"] == [entry]

@@ -1,0 +1,140 @@
+"""Rights, repeats and limits. The ordinary stories are in `tests/remembering.py`."""
+
+import json
+from datetime import UTC, datetime
+
+import pytest
+
+from mnemolog.service import conversations, paging
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.rpc import answer_call
+
+pytestmark = pytest.mark.unit
+CHAT = {"name": "chat", "user": "ann"}
+
+
+def say(call, *texts):
+    return call("conversations.append", **CHAT, messages=[{"role": "user", "text": text} for text in texts])["items"]
+
+
+def refusal(call, *args, **arguments):
+    with pytest.raises(ServiceError) as caught:
+        call(*args, **arguments)
+    return caught.value.to_problem()
+
+
+def test_a_past_search_shows_a_memory_as_the_present_one_did(call):
+    entry = call("memories.add", user="ann", text="Likes tea", key="k", created="2020-01-01T00:00:00Z")
+    entry = call("memories.update", id=entry["id"], metadata={"a": [1]})
+    (hit,) = call("memories.search", user="ann", query="Likes tea", as_of=datetime.now(UTC).isoformat())["items"]
+    assert hit["created"].startswith("2020-01-01")
+    assert {name: hit[name] for name in entry} == entry
+
+
+@pytest.mark.parametrize("operation", ["memories.delete", "conversations.delete_message"])
+def test_a_persons_repeated_delete_gets_the_first_answer_and_tells_others_nothing(call, context, operation):
+    thing = say(call, "a")[0] if "message" in operation else call("memories.add", user="ann", text="a")
+    before, after = context("bob", "k"), context("bob", "k")
+    while_there = refusal(call, operation, before, id=thing["id"])
+    first, again = context("ann", "k"), context("ann", "k")
+    call(operation, first, id=thing["id"])
+    call(operation, again, id=thing["id"])
+    assert again.command_id == first.command_id is not None
+    assert refusal(call, operation, after, id=thing["id"]) == while_there
+    assert after == before
+    assert refusal(call, operation, context("ann", "other"), id=thing["id"])["status"] == 404
+
+
+def test_a_repeated_delete_of_a_conversation_spares_later_messages(call, context):
+    for _ in range(6):  # more than one command erases
+        say(call, *["old"] * 200)
+    call("conversations.delete", context(key="k"), **CHAT)
+    new = say(call, "new")
+    call("conversations.delete", context(key="k"), **CHAT)
+    assert call("conversations.messages", **CHAT)["items"] == new
+
+
+def test_neither_another_person_nor_an_auditor_reaches_a_persons_data(call, context):
+    entry, said = call("memories.add", user="ann", text="a"), say(call, "a")
+    by_id, new = {"id": entry["id"]}, {"user": "ann", "text": "b"}
+    for operation, arguments in {
+        "memories.add": new,
+        "memories.add_many": {"memories": [new]},
+        "memories.page": {"user": "ann"},
+        "memories.search": {"user": "ann", "query": "a"},
+        "memories.get": by_id,
+        "memories.history": by_id,
+        "memories.update": {**by_id, "text": "b"},
+        "memories.delete": by_id,
+        "conversations.append": {**CHAT, "messages": [{"role": "user", "text": "b"}]},
+        "conversations.page": {"user": "ann"},
+        "conversations.messages": CHAT,
+        "conversations.delete": CHAT,
+    }.items():
+        assert refusal(call, operation, context("bob"), **arguments)["status"] == (404 if "id" in arguments else 403)
+        assert refusal(call, operation, context(right="auditor"), **arguments)["status"] == 403
+    assert call("memories.page", context("bob"))["items"] == []
+    assert call("memories.page")["items"] == [entry]
+    assert call("conversations.messages", **CHAT)["items"] == said
+
+
+def test_pages_end_at_their_bytes_and_leave_nothing_out(call, monkeypatch):
+    for module in (paging, conversations):
+        monkeypatch.setattr(module, "PAGE_BYTES", 700)
+    said = say(call, *["äääää"] * 150, "x" * 701)
+    pages = [call("conversations.messages", **CHAT, limit=1_000)]
+    while pages[-1]["next"]:
+        pages.append(call("conversations.messages", **CHAT, limit=1_000, after=pages[-1]["next"]))
+    assert [len(page["items"]) for page in pages] == [70, 70, 10, 1]
+    assert [one for page in pages for one in page["items"]] == said
+    assert refusal(call, "conversations.messages", **CHAT, last=2)["reason"] == "too-large"
+
+
+@pytest.mark.parametrize("last", [1, 64, 65, 150, 1_000])
+def test_the_last_messages_are_all_there(call, last):
+    said = say(call, *map(str, range(150)))
+    assert call("conversations.messages", **CHAT, last=last)["items"] == said[-last:]
+
+
+def test_metadata_comes_back_as_it_was_sent(call):
+    metadata = {"big": 10**40, "small": 1e-300, "text": "\0\u2028😀", "deep": json.loads("[" * 95 + "]" * 95)}
+    assert call("memories.add", user="ann", text="a", metadata=metadata)["metadata"] == metadata
+
+
+def test_a_whole_number_is_the_name_of_its_digits(call):
+    entry = call("memories.add", user=42, agent=7, key=0, text="a")
+    assert call("memories.page", user="42", agent="7", key="0")["items"] == [entry]
+    for wrong in (True, 4.2, ["ann"]):
+        assert refusal(call, "memories.add", user=wrong, text="a")["detail"].startswith("user: ")
+
+
+@pytest.mark.parametrize(
+    ("operation", "arguments", "expected"),
+    [
+        ("memories.add", {"userId": "ann", "text": "a"}, "did you mean `user`"),
+        ("memories.search", {"user": "ann", "query": "a", "top_k": 1}, "did you mean `limit`"),
+        ("memories.add_many", {"memories": [{"text": "a", "metdata": {}}]}, "did you mean `metadata`"),
+        ("memories.add_many", {"memories": [{"text": "a"}]}, "memories.0.user: say whose"),
+        ("conversations.append", {**CHAT, "messages": [{"role": "user", "content": "a"}]}, "did you mean `text`"),
+        ("memories.add", dict.fromkeys(map(str, range(1_000))), "only these fields: user"),
+        ("memories.update", {"id": "a"}, "give text"),
+    ],
+)
+def test_a_mistake_is_named_as_the_caller_spells_it(call, operation, arguments, expected):
+    assert expected in refusal(call, operation, **arguments)["detail"]
+
+
+@pytest.mark.parametrize(
+    ("operation", "arguments"),
+    [
+        ("ports.entropy", b"{}"),
+        ("memories._load", b"{}"),
+        ("memories.add_row", b"{}"),
+        ("", b""),
+        ("memories.page", b"[]"),
+        ("memories.page", b"\xff"),
+    ],
+)
+def test_a_call_in_bytes_reaches_only_use_cases_with_a_json_object(parts, run, context, operation, arguments):
+    reply = run(answer_call(parts.services, context(), operation, arguments))
+    assert (reply.status, json.loads(reply.body)["reason"]) == (400, "invalid")
