@@ -80,7 +80,9 @@ def test_empty_optional_arguments_count_as_not_given():
         changed = call_tool(server, "update_memory", id=added["id"], text="Coffee.", metadata=empty)
         assert changed["metadata"] == {"a": 1}
         assert len(call_tool(server, "list_memories", limit=empty, after=empty)["memories"]) == count
-    assert len({call_tool(server, "add_memory", text=text, key="[1]")["id"] for text in "ab"}) == 1
+    call_tool(server, "add_memory", text="Tea.", key="[1]")
+    targets = [envelope.command.target for envelope in server.world.envelopes]
+    assert [target.key for target in targets if hasattr(target, "key")] == ["[1]"]
 
 
 def test_each_argument_has_one_plain_type():
