@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from mnemolog.domain.erasure.owner import erased_below, shown
+from mnemolog.domain.erasure.owner import shown
 from mnemolog.domain.ports.queries import Filter, is_current
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.projections.owned import OwnedRows, Place, gather, match_fields, select_owned
@@ -56,7 +56,7 @@ class SelectedMemories:
 
     async def _find_overdue(self, listed: OwnedRows) -> Sequence[Row]:
         """Return those of the listed rows that have expired."""
-        wanted, hidden = self.wanted, erased_below(listed.erasures.values())
+        wanted, hidden = self.wanted, listed.hidden
         found = await gather(map(self._read_overdue, {source.partition for source in listed.sources}))
         matches = match_fields(agent=wanted.agent, invoker=wanted.invoker, key=wanted.key)
         matches += wanted.contains + meeting(wanted.where)
