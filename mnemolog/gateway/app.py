@@ -9,18 +9,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import replace
+from typing import Any
 
 from starlette.applications import Starlette
 from starlette.convertors import Convertor, register_url_convertor
 from starlette.exceptions import HTTPException
 from starlette.middleware import Middleware
 from starlette.requests import Request
-from starlette.responses import HTMLResponse, Response
+from starlette.responses import HTMLResponse, Response, StreamingResponse
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway import health, openapi, parsing
 from mnemolog.gateway.auth.authentication import AuthScheme, authenticate
 from mnemolog.gateway.call import (
@@ -46,6 +49,7 @@ from mnemolog.gateway.responses import answer, error_response, render_error
 from mnemolog.gateway.sap.routes import SAP
 from mnemolog.gateway.writes import COMMAND, IDEMPOTENCY, honour_positions, write_headers
 from mnemolog.service.context import Context, Principal
+from mnemolog.service.errors import ServiceError
 from mnemolog.service.rpc import explain_error
 from mnemolog.version import read_version
 
@@ -236,7 +240,19 @@ class _Endpoint:
             problem = explain_error(error, f"{request.method} {operation.path}", headers.get(COMMAND))
             return render_error(problem, path, headers)
         response.headers.update(headers)
+        if isinstance(response, StreamingResponse) and response.media_type == "text/event-stream":
+            response.body_iterator = self._stream_while_valid(request, operation, response.body_iterator)
         return response
+
+    async def _stream_while_valid(self, request: Request, operation: Operation, chunks: Any) -> AsyncIterator[bytes]:
+        """End a live feed before the first chunk that comes after its credential was revoked, or has expired."""
+        async with aclosing(chunks):
+            async for chunk in chunks:
+                try:
+                    await self._enters(self._gateway, request, operation.entrance)
+                except (ServiceError, Unavailable):
+                    return  # the client connects again, and learns why
+                yield chunk
 
 
 def _by_framework(path: str, error: HTTPException) -> Response:
