@@ -6,6 +6,7 @@ import argparse
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 from mnemolog.cli.terminal.options import as_json, common
 from mnemolog.client import Memory
@@ -17,6 +18,7 @@ def add_connection_options(parser: argparse.ArgumentParser) -> None:
     """Add the options that say where the memory is."""
     parser.add_argument("--to", metavar="URL", help="a server (default MNEMOLOG_URL, else the data folder)")
     parser.add_argument("--token", help="an API token for it (default MNEMOLOG_TOKEN)")
+    parser.add_argument("--tenant", help="the tenant in the data folder; only needed if it has several")
     common(parser)
     as_json(parser)
 
@@ -31,14 +33,21 @@ def memory_exists(settings: Settings, options: argparse.Namespace) -> bool:
     return bool(find_server(options)) or (settings.data / "mnemolog.db").exists()
 
 
+def read_client_arguments(settings: Settings, options: argparse.Namespace) -> dict[str, Any]:
+    """Return the arguments for `Memory` or `AsyncMemory`."""
+    if url := find_server(options):
+        return {"where": url, "token": options.token, "tenant": options.tenant}
+    return {"where": settings.data, "model": settings.model, "tenant": options.tenant}
+
+
 @contextmanager
 def open_memory(settings: Settings, options: argparse.Namespace) -> Iterator[Memory]:
     """Open the memory, without the log messages that are meant for a server's operator."""
-    logger, url = logging.getLogger("mnemolog"), find_server(options)
+    logger = logging.getLogger("mnemolog")
     level = logger.level
     logger.setLevel(max(logging.WARNING, level))
     try:
-        with Memory(url, token=options.token) if url else Memory(settings.data) as memory:
+        with Memory(**read_client_arguments(settings, options)) as memory:
             yield memory
     finally:
         logger.setLevel(level)

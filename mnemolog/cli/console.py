@@ -1,16 +1,18 @@
-"""`mnemolog console`: print a link to the server that runs on a data folder."""
+"""`mnemolog console`: print a link to the console of a data folder. If no server runs there, be one meanwhile."""
 
 from __future__ import annotations
 
 import argparse
 import asyncio
 import sys
+from dataclasses import replace
 
 from mnemolog.cli.terminal.options import common, runtime
-from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime.console.links import Links, only_tenant
+from mnemolog.runtime.data_folder import existing
 from mnemolog.runtime.deployment import operator
 from mnemolog.runtime.embedded.first_start import address
+from mnemolog.runtime.embedded.tenants import DEFAULT, choose_tenant
 from mnemolog.runtime.settings.settings import Settings
 
 
@@ -26,14 +28,22 @@ def _run(settings: Settings, options: argparse.Namespace) -> int:
     url = address(settings.data)
     if url is None and settings.runtime == "kafka":
         url = f"http://{settings.host}:{settings.port}"
-    if url is None:
-        message = f"no server runs on {settings.data}; start one with `mnemolog serve`, or name its folder with --data"
-        raise Unavailable(message)
-    tenant = options.tenant or asyncio.run(_only(settings))
-    sys.stdout.write(f"{Links(settings.data).link(url, tenant)}\n")
-    return 0
+    tenant = options.tenant or asyncio.run(_find_tenant(settings))
+
+    def print_link(server: str) -> None:
+        sys.stdout.write(f"{Links(settings.data).link(server, tenant)}\n")
+        sys.stdout.flush()
+
+    if url is not None:
+        print_link(url)
+        return 0
+    from mnemolog.runtime.embedded.server import serve
+
+    sys.stderr.write(f"No server runs on {existing(settings).path}, so the console runs here until Ctrl-C.\n")
+    return serve(replace(settings, host="127.0.0.1", port=0, console="on", no_auth=False), print_link)
 
 
-async def _only(settings: Settings) -> str:
-    async with operator(settings) as hand:
-        return await only_tenant(hand.queries)
+async def _find_tenant(settings: Settings) -> str:
+    default = DEFAULT if settings.runtime == "kafka" else choose_tenant(existing(settings))
+    async with operator(settings) as connection:
+        return await only_tenant(connection.queries, default)

@@ -16,7 +16,7 @@ from mnemolog.client import requests
 from mnemolog.client.errors import TooLarge
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.requests import ClientRequest, Name
-from mnemolog.client.transport import Token, Verify, open_transport
+from mnemolog.client.transport import FolderOptions, Token, Verify, open_transport
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
 
 T = TypeVar("T")
@@ -26,7 +26,7 @@ Mode = Literal["both", "meaning", "words"]
 class Memory:
     """What agents remember about people, in a folder of this machine or on a server.
 
-    A folder needs no server: everything runs in this process, which must be the folder's only writer.
+    A folder needs no server, and any number of programs may have it open.
     """
 
     def __init__(
@@ -36,14 +36,20 @@ class Memory:
         token: Token | None = None,
         patience: float = 60.0,
         verify: Verify | None = None,
+        tenant: str | None = None,
+        model: str | None = None,
+        exclusive: bool = False,
     ) -> None:
         """Open a folder, `Memory("./memory")`, or use a server, `Memory("http://…", token="…")`.
 
         If tokens expire, give a function: it is called for each request, and returns the token that is valid now. The
         defaults are in MNEMOLOG_URL and MNEMOLOG_TOKEN. While the server is unavailable, requests are repeated for
-        up to `patience` seconds. `verify` is a CA bundle or an SSLContext. Raises FolderInUse, Invalid, Unavailable.
+        up to `patience` seconds. `verify` is a CA bundle or an SSLContext.
+
+        In a folder, `tenant` is needed only if there are several, `model` replaces MNEMOLOG_MODEL, and `exclusive`
+        keeps other processes out. Raises FolderInUse, Invalid, Unavailable.
         """
-        self._transport = open_transport(where, token, verify)
+        self._transport = open_transport(where, token, verify, FolderOptions(tenant, model, exclusive, patience))
         self._patience = patience
         self._answered = False
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from starlette.types import ASGIApp
 
 from mnemolog.domain.ports.queries import Commands
@@ -14,6 +16,8 @@ from mnemolog.runtime.console.changes import LogChanges
 from mnemolog.runtime.console.links import Links
 from mnemolog.runtime.console.oversight import Places, StoreOversight
 from mnemolog.runtime.console.receipts import ErasureReceipts
+from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.embedded.tenants import choose_tenant
 from mnemolog.runtime.http_server import gateway_settings
 from mnemolog.runtime.oidc_keys import issuer
 from mnemolog.runtime.process.clock import now
@@ -37,6 +41,8 @@ def build_app(  # noqa: PLR0913 -- what only a server has
     settings, store = backend.settings, backend.store
     log, partitions, usage = backend.deployment.log, backend.deployment.partitions, Asking(backend.deployment.usage)
     http = gateway_settings(settings, token_key)
+    if settings.no_auth and settings.runtime == "embedded":
+        http = replace(http, no_auth_tenant=choose_tenant(Folder(settings.data)))
     gateway = Gateway(
         services=services,
         settings=http,

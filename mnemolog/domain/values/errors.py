@@ -5,7 +5,7 @@ MnemologError
 ├── Fenced               another sequencer has taken this partition
 ├── Corrupt              the log contradicts itself: the process must stop
 └── Unavailable          something cannot be reached or is late; the text has the command id and what to do
-    ├── FolderInUse      another process writes to the data folder
+    ├── FolderInUse      another process has the data folder, and cannot share it
     ├── WriteRefused     the write was refused, and nothing was stored
     ├── Unready          something is still being prepared
     └── Edited           the data was edited directly in the database
@@ -35,11 +35,11 @@ class Unavailable(MnemologError):
 
 
 class FolderInUse(Unavailable):
-    """Another process is using the data folder. Only one may write to it."""
+    """Another process has the data folder, and cannot share it with this one."""
 
 
 class MemoryClosed(Unavailable):
-    """The program closed the memory, or opened it before a fork. Trying again does not help."""
+    """The program closed the memory, or its folder was removed. Trying again does not help."""
 
 
 class WriteRefused(Unavailable):

@@ -18,7 +18,7 @@ from pathlib import Path
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.domain.values.times import SECOND
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.runtime.embedded.first_start import LOCAL, TENANT, filled
+from mnemolog.runtime.embedded.tenants import DEFAULT
 from mnemolog.runtime.process.clock import now
 
 _MINUTES = 10
@@ -32,7 +32,7 @@ class Links:
         self._folder = folder / "console-links"
         self._clock = clock
 
-    def link(self, url: str, tenant: str = TENANT) -> str:
+    def link(self, url: str, tenant: str = DEFAULT) -> str:
         """Create a link for a tenant. Raises Unavailable if the folder cannot be written."""
         code = secrets.token_urlsafe(32)
         try:
@@ -67,24 +67,22 @@ class Links:
         return None
 
 
-async def only_tenant(queries: StoreQueries) -> str:
+async def only_tenant(queries: StoreQueries, default: str) -> str:
     """Return the only tenant that has credentials, or the default one. Raises Unavailable if there are several."""
     rows = [*await queries.all_clients(), *await queries.all_tokens()]
     tenants = sorted({row["tenant"] for row in rows})
     if len(tenants) > 1:
         message = f"there are several tenants: `mnemolog console --tenant …` opens {', '.join(tenants)}"
         raise Unavailable(message)
-    if tenants:
-        return tenants[0]
-    return LOCAL if await filled(queries) else TENANT
+    return tenants[0] if tenants else default
 
 
-def greet(folder: Path, url: str, queries: StoreQueries) -> None:
+def greet(folder: Path, url: str, queries: StoreQueries, default: str) -> None:
     """Print a link when the server starts, but only to a terminal: logs are stored, and others can read them."""
     if not sys.stdout.isatty():
         return
     try:
-        link = Links(folder).link(url, asyncio.run(only_tenant(queries)))
+        link = Links(folder).link(url, asyncio.run(only_tenant(queries, default)))
         said = f"The console, once and within ten minutes:\n\n  {link}\n"
     except MnemologError as error:
         said = f"The console is at {url}/console; {error}"

@@ -25,11 +25,10 @@ from mnemolog.domain.values.streams import single
 from mnemolog.files import FileLock
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.embedded.tenants import DEFAULT, LOCAL
 from mnemolog.runtime.operator import accepted, envelope_of
 from mnemolog.runtime.settings.settings import Settings
 
-TENANT, LOCAL = "default", "local"
-"""The tenant of a first token, and the one to which what programs write into a folder belongs."""
 _ADDRESS = "server.url"
 _PROGRAM = (
     "from mnemolog import Memory; memory = Memory();"
@@ -60,25 +59,20 @@ def _possible(settings: Settings) -> bool:
     return settings.first_token and not settings.no_auth and not settings.oidc_issuer
 
 
-async def closed(settings: Settings, queries: StoreQueries, folder: Folder) -> bool:
+async def closed(settings: Settings, queries: StoreQueries, folder: Folder, tenant: str = LOCAL) -> bool:
     """Return whether programs have written to the folder without a server, and no credential ever opened it."""
     if not _possible(settings) or await queries.all_tokens() or await queries.all_clients():
         return False
     log = folder.log()
     try:
-        if await log.stream(single(LOCAL, "access")):  # there was one, and somebody revoked it
+        if await log.stream(single(tenant, "access")):  # there was one, and somebody revoked it
             return False
     finally:
         await log.close()
-    return await filled(queries)
+    return bool(await queries.memories(tenant, Filter(), 0, 1) or await queries.messages(tenant, Filter(), 0, 1))
 
 
-async def filled(queries: StoreQueries) -> bool:
-    """Return whether the folder has data that programs wrote without a server."""
-    return bool(await queries.memories(LOCAL, Filter(), 0, 1) or await queries.messages(LOCAL, Filter(), 0, 1))
-
-
-def first_token(commands: Commands, tenant: str = TENANT) -> str:
+def first_token(commands: Commands, tenant: str = DEFAULT) -> str:
     """Create an API token for programs of a tenant, and return it. Raises CommandRejected, Unavailable."""
     secret = secrets.token_urlsafe(32)
     target = NewTokenTarget(token=f"t-{secrets.token_hex(6)}", token_sha256=hashlib.sha256(secret.encode()).hexdigest())
@@ -87,7 +81,7 @@ def first_token(commands: Commands, tenant: str = TENANT) -> str:
     return secret
 
 
-def welcome(commands: Commands, url: str, tenant: str = TENANT) -> None:
+def welcome(commands: Commands, url: str, tenant: str = DEFAULT) -> None:
     """Create the first token and print it, with a command to paste. If that fails, say how to create one."""
     try:
         token = first_token(commands, tenant)

@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.console.links import greet
-from mnemolog.runtime.data_folder import Folder, SequencingLock, check_clock
-from mnemolog.runtime.embedded.first_start import LOCAL, closed, found_at, wanted, welcome
+from mnemolog.runtime.data_folder import Folder, check_clock
+from mnemolog.runtime.embedded.first_start import closed, found_at, wanted, welcome
 from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.embedded.tenants import DEFAULT, choose_tenant
 from mnemolog.runtime.http_server import announce, bound, for_pages, http_server, told_when_ready
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.sharing.holder import Dispatcher, claim_for_server, create_event_loop
 
 
-def serve(settings: Settings) -> int:
-    """Run the embedded server until it is stopped; return the exit code."""
+def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> int:
+    """Run the embedded server until it is stopped; return the exit code.
+
+    With `on_start`, which gets its URL, it is temporary: it makes no token, and ends when another server starts.
+    """
     folder = Folder(settings.data)
     signatory = Signatory(settings)
     signatory.ready()
-    with SequencingLock(folder), bound(settings) as listening:
+    with claim_for_server(settings, folder), bound(settings) as listening:
         check_clock(folder)
         first = wanted(settings, folder)
         parts = Parts(settings, folder, signatory)
@@ -28,15 +34,27 @@ def serve(settings: Settings) -> int:
         def end() -> None:
             server.should_exit = True
 
+        async def answer_requests() -> None:
+            async with Dispatcher(settings, folder, parts, hand_over=end if on_start else None):
+                await server.serve(sockets=[listening])
+
         parts.on_failure(end)
         with parts:
             url = announce(settings, listening, str(settings.data.resolve()))
             with found_at(folder.path, url), told_when_ready(parts.index.trouble):
-                if settings.console == "on" and not settings.no_auth:
-                    greet(folder.path, url, StoreQueries(parts.core.store))
-                if first:
-                    welcome(parts.core, url)
-                elif asyncio.run(closed(settings, StoreQueries(parts.core.store), folder)):
-                    welcome(parts.core, url, LOCAL)
-                server.run(sockets=[listening])
+                if on_start:
+                    on_start(url)
+                else:
+                    _print_access(settings, folder, parts, url, first=first)
+                with asyncio.Runner(loop_factory=create_event_loop) as runner:
+                    runner.run(answer_requests())
     return 1 if parts.failed else 0
+
+
+def _print_access(settings: Settings, folder: Folder, parts: Parts, url: str, *, first: bool) -> None:
+    """Print a link to the console, and a token if nobody could come in otherwise."""
+    queries, tenant = StoreQueries(parts.core.store), choose_tenant(folder, DEFAULT)
+    if settings.console == "on" and not settings.no_auth:
+        greet(folder.path, url, queries, tenant)
+    if first or asyncio.run(closed(settings, queries, folder, tenant)):
+        welcome(parts.core, url, tenant)

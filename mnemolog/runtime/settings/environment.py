@@ -24,7 +24,7 @@ def server_named() -> ServerAddress:
     return ServerAddress(os.environ.get("MNEMOLOG_URL") or None, os.environ.get("MNEMOLOG_TOKEN") or None)
 
 
-def of_program(data: Path) -> Settings:
+def read_program_settings(data: Path, model: str | None = None) -> Settings:
     """Return the settings for a folder that a program opens itself.
 
     Of the environment variables, only those for the embedding model are used. The others are for servers.
@@ -34,4 +34,6 @@ def of_program(data: Path) -> Settings:
     named: dict[str, Any] = {
         name: os.environ[PREFIX + name.upper()] for name in _OF_MODELS if os.environ.get(PREFIX + name.upper())
     }
-    return Settings(data=data, no_auth=True, tenant_rate=0, usage="off", **named)
+    if model:
+        named["model"] = model
+    return Settings(data=data.expanduser().resolve(), no_auth=True, tenant_rate=0, usage="off", **named)

@@ -35,14 +35,14 @@ def program(text: str, *arguments: object) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_a_second_process_is_told_who_has_the_folder(tmp_path: Path) -> None:
+def test_a_second_process_is_told_who_wants_to_be_alone(tmp_path: Path) -> None:
     """And what to do; once the first has let go, the folder is free."""
     text = "import sys; from mnemolog import Memory; Memory(sys.argv[1]).add('x', user='ann')"
-    with Memory(tmp_path):
+    with Memory(tmp_path, exclusive=True):
         refused = program(text, tmp_path)
         assert "FolderInUse" in refused.stderr
         assert f"process {os.getpid()}" in refused.stderr
-        assert "mnemolog serve" in refused.stderr
+        assert "exclusive=True" in refused.stderr
     assert program(text, tmp_path).returncode == 0
     with Memory(tmp_path) as memory:
         assert [entry.text for entry in memory.list(user="ann")] == ["x"]
@@ -68,7 +68,8 @@ def test_threads_go_on_after_the_main_thread(tmp_path: Path) -> None:
         def learn():
             threading.main_thread().join()
             time.sleep(0.5)
-            print(memory.add("x", user="ann").text)
+            memory.add("x", user="ann")
+            print(memory.search("x", user="ann")[0].text)
 
         memory = Memory(sys.argv[1])
         threading.Thread(target=learn).start()
@@ -81,7 +82,7 @@ def test_a_folder_whose_opening_is_interrupted_can_be_opened_again(tmp_path: Pat
     """As in a notebook, where somebody stops a cell and runs it again."""
     text = """if True:
         import signal, sys, time
-        import mnemolog.runtime.embedded.in_process as opening
+        import mnemolog.runtime.sharing.holder as opening
         from mnemolog import Memory
 
         signal.signal(signal.SIGINT, signal.default_int_handler)  # in the background, it may be ignored
@@ -91,11 +92,11 @@ def test_a_folder_whose_opening_is_interrupted_can_be_opened_again(tmp_path: Pat
             signal.raise_signal(signal.SIGINT)
             return running(*arguments)
 
-        running, opening._Running = opening._Running, begin
+        running, opening.Parts = opening.Parts, begin
         try:
             Memory(sys.argv[1])
         except KeyboardInterrupt:
-            opening._Running = running
+            opening.Parts = running
             print(Memory(sys.argv[1]).add("x", user="ann").text)
     """
     done = program(text, tmp_path)
@@ -200,24 +201,6 @@ def test_guarantee_4_threads_put_one_key(tmp_path: Path) -> None:
         history = memory.history(entry.id)
         assert [version.version for version in history] == list(range(1, 10))
         assert sorted(version.text for version in history[1:]) == [str(n) for n in range(8)]
-
-
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_a_fork_is_told(tmp_path: Path) -> None:
-    """It has none of the threads, and does not keep the folder from others either."""
-    memory = Memory(tmp_path)
-    child = os.fork()
-    if not child:  # pragma: no cover -- another process
-        try:
-            memory.list(user="ann")
-        except Unavailable as error:
-            time.sleep(5 if "fork" in str(error) else 0)
-            os._exit(0 if "fork" in str(error) else 1)
-        os._exit(2)
-    memory.add("x", user="ann")
-    memory.close()
-    Memory(tmp_path).close()  # while the child is still there
-    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 
 
 @pytest.mark.parametrize("where", ["127.0.0.1:8080", "redis://here", "http://", "", "http://ann@here/"])

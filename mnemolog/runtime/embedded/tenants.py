@@ -1,0 +1,49 @@
+"""The tenant that is meant where nobody names one, so that a folder shows the same whichever way one comes in."""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import closing, suppress
+
+from mnemolog.runtime.data_folder import Folder
+
+DEFAULT, LOCAL = "default", "local"
+"""The first tenant of a folder that a server has made, and of one that a program has made."""
+_CHOICE = "tenant.sha256"
+_NEXT_STREAM = "SELECT min(stream) FROM facts WHERE stream > ?"
+
+
+def list_tenants(folder: Folder) -> list[str]:
+    """Return the tenants that have facts, without their subscribers. Raises Unavailable, Corrupt."""
+    tenants: list[str] = []
+    if folder.database.exists():
+        with folder.translate_errors(), closing(folder.connection()) as database:
+            after = ""
+            while stream := database.execute(_NEXT_STREAM, [after]).fetchone()[0]:
+                tenants.append(stream.partition("/")[0])
+                after = f"{tenants[-1]}0"  # "0" follows "/", so this skips the tenant's other streams
+    return tenants
+
+
+def choose_tenant(folder: Folder, first: str = LOCAL) -> str:
+    """Return the folder's only tenant, `first` if it has none, and `local` if it has several.
+
+    The choice is remembered: a program's memories must not vanish when another tenant is added.
+    """
+    tenants, choice, chosen = list_tenants(folder), folder.path / _CHOICE, b""
+    with suppress(OSError):
+        chosen = choice.read_bytes()
+    if len(tenants) == 1:
+        tenant = tenants[0]
+    else:
+        earlier = (name for name in (*tenants, LOCAL, DEFAULT) if _hash_name(name) == chosen)
+        tenant = next(earlier, LOCAL if tenants else first)
+    if _hash_name(tenant) != chosen:
+        with suppress(OSError):
+            choice.touch(mode=0o600)
+            choice.write_bytes(_hash_name(tenant))
+    return tenant
+
+
+def _hash_name(tenant: str) -> bytes:
+    return hashlib.sha256(tenant.encode()).hexdigest().encode()

@@ -1,0 +1,11 @@
+"""Any number of programs on one data folder.
+
+The log has one writer. The process with the sequencing lock is the *holder*: it runs the service, and serves the
+others, its *guests*, through a local channel. A guest that loses its holder takes the lock or finds the next holder,
+and repeats its call with the same idempotency key.
+
+    lease       what a client opens; finds the holder, or becomes it
+    holder      runs the service and answers calls
+    helper      a holder in a child process, for programs that cannot be one
+    protocol    the channel's messages; `listener` and `guest` are its two ends
+"""

@@ -1,0 +1,140 @@
+"""A guest's end of the channel. It needs no thread, and nothing of the service."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import time
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+from mnemolog.domain.values.errors import FolderInUse
+from mnemolog.files import FileLock
+from mnemolog.runtime.sharing.protocol import (
+    ADDRESS,
+    CHANNEL,
+    LOOPBACK,
+    Call,
+    Connection,
+    Greeting,
+    HolderGone,
+    Reply,
+    get_version,
+    locate_socket,
+)
+
+LONGEST_SILENCE = 15.0
+"""Seconds without a heartbeat after which a holder counts as suspended."""
+LEAST_PATIENCE = 3.0
+_POLL = 0.05
+
+
+class Guest:
+    """Calls whoever holds a folder. Thread-safe; keeps one connection for each simultaneous call."""
+
+    def __init__(self, folder: Path, model: str, *, exclusive: bool = False) -> None:
+        self.policy: dict[str, Any] = {}
+        """That of the latest holder."""
+        self.lock = FileLock(folder / "sequencing.lock")
+        """The holder's lock, to look at."""
+        self._folder, self._model, self._exclusive = folder, model, exclusive
+        self._idle: deque[Connection] = deque()
+
+    def call(self, call: Call, silence: float = LONGEST_SILENCE) -> Reply:
+        """Return the holder's reply. Raises HolderGone, or FolderInUse if the holder cannot serve this guest."""
+        try:
+            connection = self._take_idle() or self._connect(silence)
+            with _close_on_error(connection):
+                connection.socket.settimeout(silence)
+                connection.send({"operation": call.operation, "tenant": call.tenant, "key": call.key}, call.arguments)
+                header, body = connection.receive()
+        except OSError as error:
+            self.disconnect()
+            if isinstance(error, TimeoutError) and self.lock.is_locked():
+                reason = f"has not answered for {silence:g} s: if it is suspended or in a debugger, continue or end it"
+                raise self._explain(reason) from None
+            raise HolderGone from error
+        self._idle.append(connection)
+        return Reply(header["status"], body, header["retry_after"])
+
+    def disconnect(self) -> None:
+        """Close the connections that no call uses."""
+        while connection := self._take_idle():
+            connection.close()
+
+    def pause(self, since: float, patience: float) -> None:
+        """Wait a moment for a holder that starts or ends. Raises FolderInUse if waiting longer is of no use."""
+        waited = time.monotonic() - since
+        if waited > LEAST_PATIENCE and self._is_held_by_first_version():
+            reason = "runs an earlier mnemolog that cannot share a folder: restart it with this version"
+        elif waited > patience:
+            reason = f"has served no other program for {patience:g} s: wait until it is done, or end it"
+        else:
+            time.sleep(_POLL)
+            return
+        raise self._explain(reason)
+
+    def _is_held_by_first_version(self) -> bool:
+        with suppress(OSError):
+            return self.lock.path.read_bytes().startswith(b"process")  # see `FileLock.read_note`
+        return False
+
+    def _explain(self, reason: str) -> FolderInUse:
+        """Return the error that names the holder, and says why it does not serve this guest."""
+        return FolderInUse(f"{self._folder} is open in {self.lock.read_note() or 'another process'}, which {reason}")
+
+    def _take_idle(self) -> Connection | None:
+        with suppress(IndexError):
+            return self._idle.pop()
+        return None
+
+    def _connect(self, silence: float) -> Connection:
+        try:
+            address = json.loads((self._folder / CHANNEL / ADDRESS).read_bytes())
+            port, secret = address["port"], bytes.fromhex(address["secret"])
+            family = socket.AF_INET if port else socket.AF_UNIX
+        except (ValueError, LookupError, TypeError, AttributeError) as error:  # half written, or on another system
+            raise HolderGone from error
+        with _close_on_error(Connection(socket.socket(family))) as connection:
+            connection.socket.settimeout(silence)
+            with locate_socket(self._folder / CHANNEL) as path:
+                connection.socket.connect((LOOPBACK, port) if port else path)
+            connection.authenticate(secret, as_holder=False)
+            self._accept_greeting(connection.receive()[0])
+        return connection
+
+    def _accept_greeting(self, header: dict[str, Any]) -> None:
+        if header["version"] != get_version():
+            reason = f"runs mnemolog {header['version']}, not {get_version()}: restart both with one version"
+            raise self._explain(reason)
+        greeting = Greeting(**header)
+        if greeting.reserved_for not in {None, os.getpid()}:
+            reason = "has asked to be alone (exclusive=True): close the memory there"
+        elif self._exclusive and greeting.reserved_for is None:
+            reason = "shares it, so this memory cannot be alone (exclusive=True): close the other one"
+        elif not _is_same_model(greeting.model, self._model):
+            reason = f"uses the embedding model {greeting.model}, not {self._model}: give both the same MNEMOLOG_MODEL"
+        else:
+            self.policy = greeting.policy
+            return
+        raise self._explain(reason)
+
+
+def _is_same_model(one: str, other: str) -> bool:
+    """Return whether two names are equal, but for a revision that only one of them has."""
+    shorter, longer = sorted((one, other), key=len)
+    return f"{longer}@".startswith(f"{shorter}@")
+
+
+@contextmanager
+def _close_on_error(connection: Connection) -> Iterator[Connection]:
+    """Close an interrupted connection: its next reply would be that of an earlier call."""
+    try:
+        yield connection
+    except BaseException:
+        connection.close()
+        raise

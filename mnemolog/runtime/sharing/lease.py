@@ -1,0 +1,280 @@
+"""Open a data folder within a program: as its holder if it has none, else as a guest.
+
+1. Leases of one process with the same settings share their way to the folder. The last one to be released closes it.
+2. A holder is looked for when a call needs one, so an idle guest costs nothing.
+3. Three kinds of process cannot run the service, and start a helper instead: one whose threads are greenlets, one that
+   is ending, and a fork of a holder, which has copies of SQLite's and the model's state without their threads.
+"""
+
+from __future__ import annotations
+
+import _thread
+import asyncio
+import atexit
+import inspect
+import logging
+import os
+import threading
+import time
+import weakref
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from http import HTTPStatus
+from typing import TYPE_CHECKING
+
+from mnemolog.domain.values.errors import MemoryClosed, MnemologError, Unavailable
+from mnemolog.files import FileLock, call_after_fork, detach_descriptors
+from mnemolog.runtime.process.threads import finish_loading
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.sharing.guest import LEAST_PATIENCE, LONGEST_SILENCE, Guest
+from mnemolog.runtime.sharing.helper import HelperProcess
+from mnemolog.runtime.sharing.protocol import FINISH_ERASURES, HANDOVER_LOCK, RESOLVE_TENANT, Call, HolderGone, Reply
+
+if TYPE_CHECKING:
+    from mnemolog.runtime.sharing.holder import HolderThread
+
+_log = logging.getLogger(__name__)
+_ERASING = ("erase", "delete", "undo")
+"""The verbs of operations that leave something to remove from the files."""
+_AT_ONCE = 16
+_FINALIZER_WAIT = 3.0
+_CLOSED = "this memory has been closed; open it again"
+
+
+class FolderLease:
+    """One client's access to a folder, as one tenant. Thread-safe, and usable after a fork."""
+
+    def __init__(self, settings: Settings, tenant: str | None, patience: float, *, exclusive: bool) -> None:
+        """Open the folder, and create it if necessary. Raises FolderInUse, Unavailable, Corrupt, ImportError."""
+        self._patience = max(patience, LEAST_PATIENCE)
+        self._erased = False
+        with _process.lock:
+            self._folder = _folders.setdefault((settings, exclusive), _SharedFolder(settings, exclusive=exclusive))
+        try:
+            self._folder.add(self)
+            reply = self._folder.call(Call(RESOLVE_TENANT, tenant or ""), self._patience, create=True)
+            self._tenant = _require_success(reply).decode()
+        except BaseException:
+            self.release()
+            raise
+
+    def call(self, operation: str, arguments: bytes, key: str | None) -> Reply:
+        """Run a use case. Raises FolderInUse, MemoryClosed, and what opening raises."""
+        return self._folder.call(self._prepare(operation, arguments, key), self._patience)
+
+    async def acall(self, operation: str, arguments: bytes, key: str | None) -> Reply:
+        """Do the same without blocking the event loop."""
+        call = self._prepare(operation, arguments, key)
+        with suppress(HolderGone):
+            if pending := self._folder.submit_here(call):
+                return await asyncio.wrap_future(pending)
+        try:
+            pending = self._folder.threads.submit(self._folder.call, call, self._patience)
+        except RuntimeError:  # the main thread has ended, and executors with it
+            return self._folder.call(call, self._patience)
+        return await asyncio.wrap_future(pending)
+
+    def finish_erasures(self) -> None:
+        """Wait until what this lease has erased is in no file, whoever holds the folder. Raises Unavailable."""
+        if self._erased:
+            self._erased = False
+            with suppress(MemoryClosed):
+                _require_success(self._folder.call(Call(FINISH_ERASURES), self._patience))
+
+    def release(self) -> None:
+        """End the access. Raises Unavailable if an erasure could not be finished."""
+        try:
+            self.finish_erasures()
+        finally:
+            self._folder.remove(self)
+
+    def abandon(self) -> None:
+        """Release the lease from a finalizer, which may interrupt a thread that has a lock which closing needs."""
+        done = _thread.allocate_lock()
+        done.acquire()
+
+        def release() -> None:
+            try:
+                self.release()
+            finally:
+                done.release()
+
+        with suppress(RuntimeError):  # Python is ending, which closes all folders
+            _thread.start_new_thread(release, ())  # unlike `Thread.start`, this takes no lock
+            done.acquire(timeout=_FINALIZER_WAIT)
+
+    def _prepare(self, operation: str, arguments: bytes, key: str | None) -> Call:
+        if self not in self._folder.leases:
+            raise MemoryClosed(_CLOSED)
+        if operation.partition(".")[2].startswith(_ERASING):
+            self._erased = True
+        return Call(operation, self._tenant, key, arguments)
+
+
+def _require_success(reply: Reply) -> bytes:
+    if reply.status != HTTPStatus.OK:
+        raise Unavailable(reply.body.decode())
+    return reply.body
+
+
+class _SharedFolder:
+    """A process's way to the holder of a folder, which may be one of its own threads."""
+
+    def __init__(self, settings: Settings, *, exclusive: bool) -> None:
+        self.leases: set[FolderLease] = set()
+        self._settings, self._exclusive = settings, exclusive
+        self._guest = Guest(settings.data, settings.model, exclusive=exclusive)
+        self._reset()
+
+    def _reset(self) -> None:
+        self.threads = ThreadPoolExecutor(_AT_ONCE, "mnemolog-client")
+        self._lock = threading.RLock()
+        self._holder: HolderThread | None = None
+        self._helper: HelperProcess | None = None
+
+    def add(self, lease: FolderLease) -> None:
+        """Add a lease, after the closing by an earlier one has ended."""
+        with self._lock:
+            self.leases.add(lease)
+
+    def remove(self, lease: FolderLease) -> None:
+        """Remove a lease, and let go of the folder if it was the last."""
+        with self._lock:
+            self.leases.discard(lease)
+            if not self.leases:
+                self.let_go()
+
+    def let_go(self) -> None:
+        """Stop holding the folder, or being its guest, until the next call."""
+        with self._lock:
+            self._guest.disconnect()
+            for holder in (self._holder, self._helper):
+                if holder is not None:
+                    holder.stop()
+                    holder.join()
+            self._holder = self._helper = None
+
+    def submit_here(self, call: Call) -> Future[Reply] | None:
+        """Begin a call if this process is the holder. Raises HolderGone if it has just ceased to be."""
+        holder = self._holder
+        if holder is None or not holder.dispatcher.done() or not holder.is_alive():
+            return None
+        return holder.dispatcher.result().submit(call)
+
+    def call(self, call: Call, patience: float, *, create: bool = False) -> Reply:
+        """Repeat a call until a holder answers it."""
+        since = None
+        while True:
+            with suppress(HolderGone):
+                pending = self.submit_here(call)
+                return pending.result() if pending else self._guest.call(call, min(patience, LONGEST_SILENCE))
+            if since is None:
+                since = time.monotonic()
+            else:
+                self._guest.pause(since, patience)
+            try:
+                with self._lock:
+                    self._take_over(create=create)
+            except OSError as error:
+                message = f"the data folder {self._settings.data} cannot be opened ({error}); check its path and owner"
+                raise Unavailable(message) from error
+
+    def _take_over(self, *, create: bool) -> None:
+        """Become the holder, unless there is one, or a server is about to be it."""
+        path = self._settings.data
+        if not self.leases:
+            raise MemoryClosed(_CLOSED)
+        if self._holder is not None and self._holder.folder.is_removed():
+            self.let_go()
+        if not create and not (path / "mnemolog.db").exists():
+            message = f"the data folder {path} was removed while it was open; open it again to start an empty one"
+            raise MemoryClosed(message)
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if FileLock(path / HANDOVER_LOCK).is_locked() or self._guest.lock.is_locked():
+            return
+        self.let_go()
+        settings = replace(self._settings, **self._guest.policy)
+        reserved_for = os.getpid() if self._exclusive else None
+        if _process.needs_helper or not inspect.isbuiltin(_thread.start_new_thread):  # gevent has replaced it
+            self._helper = HelperProcess()
+            self._helper.open(settings, reserved_for)
+        else:
+            self._hold_here(settings, reserved_for)
+
+    def _hold_here(self, settings: Settings, reserved_for: int | None) -> None:
+        from mnemolog.runtime.data_folder import Folder, SequencingLock
+
+        folder = Folder(settings.data)
+        lock = SequencingLock(folder)
+        try:
+            if not lock.acquire():
+                return
+            _process.has_held = True
+            from mnemolog.runtime.sharing.holder import HolderThread  # large, so only the winner loads it
+
+            holder = HolderThread(settings, folder, lock, reserved_for)
+        except BaseException:
+            lock.release()
+            raise
+        try:
+            holder.start()
+        finally:
+            self._holder = holder
+        holder.dispatcher.result()
+
+    def reset_after_fork(self) -> None:
+        """Leave the folder to the parent, and become its guest."""
+        if self._holder is not None:
+            detach_descriptors(self._settings.data.glob("*/qdrant/wal"))  # the vector engine's own lock
+        if self._helper is not None:
+            self._helper.stop()
+        _inherited.append((self._holder, self._helper))
+        self._guest.disconnect()
+        self._reset()
+
+
+# ---- the end of the process, and its forks ---------------------------------------------------------------------------
+
+
+@dataclass
+class _ProcessState:
+    has_held: bool = False
+    needs_helper: bool = False
+    lock: threading.Lock = field(default_factory=threading.Lock)
+
+
+_process = _ProcessState()
+_folders: weakref.WeakValueDictionary[tuple[Settings, bool], _SharedFolder] = weakref.WeakValueDictionary()
+_inherited: list[object] = []
+"""The parent's objects. Freeing them would close its files."""
+
+
+def _let_go_of_all() -> None:
+    _process.needs_helper = True
+    with _process.lock:
+        folders = list(_folders.values())
+    for folder in folders:
+        try:
+            for lease in folder.leases.copy():
+                lease.finish_erasures()
+        except MnemologError as error:
+            _log.warning("an erasure is not finished yet: %s", error)
+        folder.let_go()
+    finish_loading()
+
+
+def _reset_after_fork() -> None:
+    _process.lock = threading.Lock()
+    _process.needs_helper |= _process.has_held
+    for folder in list(_folders.values()):
+        folder.reset_after_fork()
+
+
+call_after_fork(_reset_after_fork)
+atexit.register(_let_go_of_all)
+try:
+    # The service needs executors, which Python shuts down by this same hook, before `atexit`. Later hooks run first.
+    threading._register_atexit(_let_go_of_all)  # type: ignore[attr-defined]  # noqa: SLF001
+except RuntimeError:
+    _process.needs_helper = True

@@ -1,0 +1,148 @@
+"""The channel between a folder's holder and its guests.
+
+1. The holder writes its address and a random secret into `channel/`, which only its user can enter.
+2. Each side proves that it knows the secret, without sending it: where the address is a port, others can connect to it,
+   or listen there after the holder was killed.
+3. A connection carries one call at a time. The holder sends empty frames while it works, so a guest can tell a long
+   call from a suspended process.
+"""
+
+from __future__ import annotations
+
+import hmac
+import json
+import os
+import secrets
+import socket
+import struct
+import sys
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from mnemolog.files import call_after_fork
+from mnemolog.version import read_version
+
+CHANNEL, ADDRESS, SOCKET = "channel", "address.json", "socket"
+LOOPBACK = "127.0.0.1"
+HANDOVER_LOCK = "handover.lock"
+"""A starting server has it locked, so that no guest takes the folder first."""
+RESOLVE_TENANT, FINISH_ERASURES, HAND_OVER = "folder.resolve_tenant", "folder.finish_erasures", "folder.hand_over"
+"""Operations of the holder itself. All others are use cases."""
+HEARTBEAT = 0.5
+_PROTOCOL = 1
+_SIZES = struct.Struct("!IQ")
+_PROOF_BYTES = 32
+_LONGEST_PATH = 100
+_sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+
+
+class HolderGone(Exception):
+    """No holder has answered. The call may have been made, and can be repeated with the next one."""
+
+
+class Call(NamedTuple):
+    """An operation with its arguments as JSON. `key` is its idempotency key."""
+
+    operation: str
+    tenant: str = ""
+    key: str | None = None
+    arguments: bytes = b""
+
+
+class Reply(NamedTuple):
+    """What a server would respond over HTTP."""
+
+    status: int
+    body: bytes = b""
+    retry_after: float | None = None
+
+
+class Greeting(NamedTuple):
+    """What a holder tells each guest. `reserved_for` is the process that asked to be alone.
+
+    A guest that takes over keeps to `policy`, the settings that decide what is erased when.
+    """
+
+    version: str
+    model: str
+    reserved_for: int | None
+    policy: dict[str, Any]
+
+
+class Connection:
+    """Sends and receives frames, each a JSON header and a body. All methods but `close` raise OSError."""
+
+    def __init__(self, stream: socket.socket) -> None:
+        self.socket = close_in_forks(stream)
+
+    def authenticate(self, secret: bytes, *, as_holder: bool) -> None:
+        """Exchange proofs. Each covers its sender's side, so it cannot be sent back as the answer."""
+        own = secrets.token_bytes(_PROOF_BYTES)
+        self.socket.sendall(own)
+        other = self._read(_PROOF_BYTES)
+        self.socket.sendall(hmac.digest(secret, bytes([as_holder]) + own + other, "sha256"))
+        expected = hmac.digest(secret, bytes([not as_holder]) + other + own, "sha256")
+        if not hmac.compare_digest(self._read(_PROOF_BYTES), expected):
+            raise ConnectionRefusedError
+
+    def send(self, header: dict[str, Any], body: bytes = b"") -> None:
+        """Send a frame. One with an empty header is a heartbeat."""
+        encoded = json.dumps(header).encode()
+        self.socket.sendall(_SIZES.pack(len(encoded), len(body)) + encoded + body)
+
+    def receive(self) -> tuple[dict[str, Any], bytes]:
+        """Return the next frame that is no heartbeat."""
+        while True:
+            header_size, body_size = _SIZES.unpack(self._read(_SIZES.size))
+            frame = self._read(header_size + body_size)
+            if header := json.loads(frame[:header_size]):
+                return header, frame[header_size:]
+
+    def close(self) -> None:
+        """Close the connection."""
+        with suppress(OSError):
+            self.socket.close()
+
+    def _read(self, size: int) -> bytes:
+        data = bytearray()
+        while len(data) < size:
+            if not (chunk := self.socket.recv(min(size - len(data), 1 << 20))):
+                raise ConnectionResetError
+            data += chunk
+        return bytes(data)
+
+
+def get_version() -> str:
+    """Return what a holder and its guests must agree on."""
+    return f"{read_version()} (channel {_PROTOCOL})"
+
+
+@contextmanager
+def locate_socket(channel: Path) -> Iterator[str]:
+    """Provide a path to the channel's socket. It may have about 100 bytes; Linux offers a short way to any folder."""
+    if len(os.fsencode(channel / SOCKET)) > _LONGEST_PATH and sys.platform == "linux":
+        descriptor = os.open(channel, os.O_RDONLY)
+        try:
+            yield f"/proc/self/fd/{descriptor}/{SOCKET}"
+        finally:
+            os.close(descriptor)
+    else:
+        yield str(channel / SOCKET)
+
+
+def close_in_forks(stream: socket.socket) -> socket.socket:
+    """Return the socket. A forked process closes its copy, which would hide this one's death from the other end."""
+    _sockets.add(stream)
+    return stream
+
+
+def _close_inherited_sockets() -> None:
+    for stream in list(_sockets):
+        with suppress(OSError):
+            stream.close()
+
+
+call_after_fork(_close_inherited_sockets)
