@@ -1,6 +1,6 @@
 """Five agents, each built with another framework, share one memory of Ann; the log tells which of them said what.
 
-    pip install 'mnemolog[embedded,anthropic,google-adk,langgraph,openai-agents,strands]'
+    pip install '.[embedded,anthropic,google-adk,langgraph,openai-agents,strands]'
     mnemolog serve --data ./memory                      # in another terminal
     python examples/five_agents.py --data ./memory
 

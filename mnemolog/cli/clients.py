@@ -6,13 +6,14 @@ import argparse
 
 from mnemolog.cli.access import add_credential_verbs, add_role_option
 from mnemolog.cli.terminal.options import sub, verbs
+from mnemolog.cli.terminal.tenant import add_tenant_option
 
 
 def add_clients(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog clients`."""
     group = verbs(parser)
     create = sub(group, "create", "create a client, and print its secret once")
-    create.add_argument("--tenant", required=True, help="the tenant whose data the client may use")
+    add_tenant_option(create, "the tenant whose data the client may use")
     create.add_argument("--id", help="the client's id (default: a random one)")
     create.add_argument("--identityzone", help="the provider's host label; other labels then name subscriber tenants")
     create.add_argument("--subscribers", help="the only subscriber labels that are allowed, separated by commas")

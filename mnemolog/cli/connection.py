@@ -14,13 +14,14 @@ from mnemolog.runtime.settings.environment import server_named
 from mnemolog.runtime.settings.settings import Settings
 
 
-def add_connection_options(parser: argparse.ArgumentParser) -> None:
+def add_connection_options(parser: argparse.ArgumentParser, *, json: bool = True) -> None:
     """Add the options that say where the memory is."""
     parser.add_argument("--to", metavar="URL", help="a server (default MNEMOLOG_URL, else the data folder)")
     parser.add_argument("--token", help="an API token for it (default MNEMOLOG_TOKEN)")
     parser.add_argument("--tenant", help="the tenant in the data folder; only needed if it has several")
     common(parser)
-    as_json(parser)
+    if json:
+        as_json(parser)
 
 
 def find_server(options: argparse.Namespace) -> str | None:

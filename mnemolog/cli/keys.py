@@ -11,6 +11,7 @@ from pathlib import Path
 from mnemolog.cli.access import run_verb
 from mnemolog.cli.terminal import secret_file
 from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
+from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.integrity.signatures import SigningKey
 from mnemolog.producers.signing import KeyFile, Signer, renewed
 from mnemolog.runtime.command_signing import new_seed
@@ -48,7 +49,7 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog keys`."""
     group = verbs(parser)
     create = sub(group, "create", "create a signing key, and print it once with its first grant")
-    create.add_argument("--tenant", required=True, help="the tenant whose commands the key signs")
+    add_tenant_option(create, "the tenant whose commands the key signs")
     create.add_argument("--actor", required=True, help="the actor that the key signs for, such as agent/planner")
     create.add_argument("--id", help="the key's id (default: a random one)")
     create.add_argument("--url", help="the server where a Publisher renews the grant; written into the key file")

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from mnemolog.cli.terminal.options import sub
 from mnemolog.cli.terminal.parser import Parser, as_meant, printable
+from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.runtime.monitoring import logs
 from mnemolog.runtime.process import setup, threads
@@ -54,8 +55,8 @@ _EPILOG = """\
 A first session:
   mnemolog models get                  download the embedding model, once
   mnemolog serve                       start the server; the first time it prints a token. Leave it running
-  mnemolog tokens create --tenant acme     let another program in
-  mnemolog clients create --tenant acme    let a SAP agent_memory client in
+  mnemolog tokens create               let another program in
+  mnemolog clients create              let a SAP agent_memory client in
   mnemolog log show                    see what was written, fact by fact
 
 `mnemolog help COMMAND` shows a command's options. Settings come from options, MNEMOLOG_* variables and a TOML file
@@ -97,6 +98,8 @@ def _run_command(given: Sequence[str]) -> int:
     try:
         settings = _settings(options)
         logs.configure(settings.log_level, settings.log_format)
+        if getattr(options, "needs_tenant", False) and options.tenant is None:
+            options.tenant = find_only_tenant(settings)
         return int(options.run(settings, options))
     except BadConfiguration as error:
         sys.stderr.write("".join(f"mnemolog: {line}\n" for line in str(error).splitlines()))

@@ -8,37 +8,61 @@ from __future__ import annotations
 import argparse
 import asyncio
 import logging
+from contextlib import aclosing
+from importlib import import_module
+from typing import Any, TypeVar
 
-from mnemolog.cli.terminal.options import common
+from mnemolog.cli.connection import add_connection_options, find_server, read_client_arguments
 from mnemolog.client import AsyncMemory
-from mnemolog.runtime.settings.environment import server_named
+from mnemolog.client.requests import ClientRequest
 from mnemolog.runtime.settings.settings import Settings
 
 _AGENT, _SOMEBODY = "assistant", "local"
+T = TypeVar("T")
 
 
 def add_mcp(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog mcp`."""
     parser.add_argument("--user", help="whose memory it is (default: the token's user; `local` in a data folder)")
     parser.add_argument("--agent", default=_AGENT, help=f"the agent that keeps the memory (default {_AGENT})")
-    parser.add_argument("--to", metavar="URL", help="a server (default MNEMOLOG_URL, else the data folder)")
-    parser.add_argument("--token", help="an API token for it (default MNEMOLOG_TOKEN)")
-    common(parser)
+    add_connection_options(parser, json=False)
     parser.set_defaults(run=run)
 
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
     """Answer requests on standard input until it ends."""
     logging.getLogger("mnemolog").setLevel(logging.WARNING)  # clients show what is written to standard error
-    asyncio.run(_served(settings, options))
+    asyncio.run(_serve(settings, options))
     return 0
 
 
-async def _served(settings: Settings, options: argparse.Namespace) -> None:
+async def _serve(settings: Settings, options: argparse.Namespace) -> None:
     from mnemolog.gateway.mcp.tools import Connection, server
 
-    url = options.to or (None if options.data else server_named().url)
+    url = find_server(options)
     user = options.user or (None if url else _SOMEBODY)
-    async with AsyncMemory(url, token=options.token) if url else AsyncMemory(settings.data) as memory:
+    if not url:
+        import_module("mnemolog.runtime.sharing.lease")  # a missing extra is reported at the start
+    arguments = read_client_arguments(settings, options)
+    async with AsyncMemory(**arguments) if url else aclosing(_LazyMemory(arguments)) as memory:
         connection = Connection(memory, user, options.agent)
         await server(lambda _: connection).run_stdio_async()
+
+
+class _LazyMemory:
+    """Opens a folder at the first call: clients wait only briefly for `initialize`, but show the errors of calls."""
+
+    def __init__(self, arguments: dict[str, Any]) -> None:
+        self._arguments = arguments
+        self._opening = asyncio.Lock()
+        self._memory: AsyncMemory | None = None
+
+    async def send(self, request: ClientRequest[T]) -> T:
+        async with self._opening:
+            if self._memory is None:
+                self._memory = await asyncio.to_thread(AsyncMemory, **self._arguments)
+        return await self._memory.send(request)
+
+    async def aclose(self) -> None:
+        if self._memory is not None:
+            await self._memory.close()

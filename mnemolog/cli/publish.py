@@ -27,6 +27,7 @@ from typing import IO
 
 from mnemolog.cli.terminal.json_lines import Document, documents
 from mnemolog.cli.terminal.options import as_json, common, count
+from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.codec import command_headers, command_value
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.text_files import json_of
@@ -216,6 +217,8 @@ def _publisher(settings: Settings, options: argparse.Namespace) -> Publisher:
         return Publisher(options.to, tenant=options.tenant or "", **credentials)
     signer = Signer(KeyFile.read(options.signing)) if options.signing else None
     tenant, actor = spoken_as(signer, options.tenant, options.actor) if signer else (options.tenant, options.actor)
+    if tenant is None and not options.to and (settings.data / "mnemolog.db").exists():
+        tenant = find_only_tenant(settings)
     if not tenant:
         message = "--tenant must say whose commands these are (over HTTP, the credentials do)"
         raise BadConfiguration(message)

@@ -6,13 +6,14 @@ import argparse
 
 from mnemolog.cli.access import add_credential_verbs, add_role_option
 from mnemolog.cli.terminal.options import sub, verbs
+from mnemolog.cli.terminal.tenant import add_tenant_option
 
 
 def add_tokens(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog tokens`."""
     group = verbs(parser)
     create = sub(group, "create", "create an API token, and print it once")
-    create.add_argument("--tenant", required=True, help="the tenant whose data the token gives access to")
+    add_tenant_option(create, "the tenant whose data the token gives access to")
     create.add_argument("--user", help="limit the token to the data of this person")
     add_role_option(create, ("program", "auditor", "admin", "eraser"), "that of --user (default without both: program)")
     revoke = sub(group, "revoke", "revoke an API token")

@@ -37,7 +37,7 @@ ALONE = {
     ],
     "audit": [("{bin}/mnemolog-verify --help", "usage: mnemolog-verify")],
     "gateway": [('{bin}/python -c "from mnemolog.gateway import create_app"', "")],
-    "mcp": [("{bin}/mnemolog mcp --data {folder}", "pip install 'mnemolog[embedded]'")],
+    "mcp": [("{bin}/mnemolog mcp --data {folder}", 'pip install ".[embedded]"')],
     "embedding": [("{bin}/mnemolog models export --models {folder}", "mnemolog models get")],
     "tracing": [('{bin}/python -c "import mnemolog.runtime.monitoring.tracing"', "")],
     "workers": [

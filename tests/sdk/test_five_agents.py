@@ -10,9 +10,7 @@ from mnemolog.runtime.process.server_process import ServerProcess
 from tests.examples import run_example
 
 for framework in ("agents", "anthropic", "google.adk", "langgraph.store.base", "strands"):
-    pytest.importorskip(
-        framework, reason="pip install 'mnemolog[anthropic,google-adk,langgraph,openai-agents,strands]'"
-    )
+    pytest.importorskip(framework, reason="pip install '.[anthropic,google-adk,langgraph,openai-agents,strands]'")
 
 pytestmark = pytest.mark.sdk
 

@@ -17,7 +17,7 @@ from mnemolog.client import Memory
 from mnemolog.runtime.process.server_process import ServerProcess
 from tests.sdk.servers import Server
 
-pytest.importorskip("mcp", reason="pip install 'mnemolog[mcp]'")
+pytest.importorskip("mcp", reason="pip install '.[mcp]'")
 
 import httpx2
 from mcp import StdioServerParameters

@@ -12,7 +12,7 @@ import pytest
 from mnemolog.runtime.process.server_process import ServerProcess
 from tests.issuers import AUDIENCE, CLIENT, OPEN, SECRET, Issuer, issuing
 
-pytest.importorskip("mcp", reason="pip install 'mnemolog[mcp]'")
+pytest.importorskip("mcp", reason="pip install '.[mcp]'")
 
 import httpx2
 from mcp.client.auth import OAuthClientProvider

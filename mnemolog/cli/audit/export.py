@@ -11,6 +11,7 @@ from mnemolog.audit.past.history import owned
 from mnemolog.audit.transfer.copying import bring_in
 from mnemolog.audit.transfer.export import Chosen, ExportManifest, export, since, until
 from mnemolog.cli.terminal.moments import moment
+from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.ports.usage import UsageScope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
@@ -26,6 +27,8 @@ _LIMITS = {"since": since, "until": until}
 
 async def write(settings: Settings, options: argparse.Namespace) -> int:
     """Export the facts that match the options."""
+    if options.agent and options.invoker and options.tenant is None:
+        options.tenant = find_only_tenant(settings)
     chosen = {name: value for name in _CHOICES if (value := getattr(options, name)) is not None}
     folder = _empty(options.folder)
     with Bar() as bar:

@@ -24,6 +24,7 @@ from mnemolog.audit.past.state_at import Lost, Moment, PastRow, Then, replayed
 from mnemolog.cli.terminal.moments import instant, moment
 from mnemolog.cli.terminal.options import Subcommands, as_json, common, runtime, sub, verbs
 from mnemolog.cli.terminal.tables import escaped
+from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.aggregates.session import SessionCreated
 from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.codec import decode_fact
@@ -43,6 +44,8 @@ from mnemolog.workers.log.sqlite import SqliteLog
 
 async def replay(settings: Settings, options: argparse.Namespace) -> int:
     """Print what could be read then, and what of it has been erased since; return 1 if there was nothing."""
+    if options.stream is None and options.tenant is None:
+        options.tenant = find_only_tenant(settings)
     about, moment = _asked(options)
     with Bar() as bar:
         async with audited(settings) as here:
@@ -99,6 +102,8 @@ _ERASED = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
 
 async def show(settings: Settings, options: argparse.Namespace) -> int:
     """Print the matching entries, oldest first; return 1 if there are none."""
+    if options.agent and options.invoker and options.tenant is None:
+        options.tenant = find_only_tenant(settings)
     about = asked(options)
     async with audited(settings) as here:
         entries, unknown = await _entries(here, about)

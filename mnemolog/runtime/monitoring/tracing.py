@@ -145,7 +145,7 @@ def tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tracing:
 
         exporter = _exporter(wanted or "otlp", environment)
     except ImportError as error:
-        message = f"the OTEL_* variables ask for traces, which need the extra mnemolog[tracing]: {error}"
+        message = f"the OTEL_* variables ask for traces, which need the extra `tracing`: {error}"
         raise BadConfiguration(message) from error
     service = {} if environment.get("OTEL_SERVICE_NAME") else {SERVICE_NAME: f"{_NAME}-{role}"}
     provider = TracerProvider(resource=Resource.create(service), shutdown_on_exit=False)

@@ -68,7 +68,7 @@ def test_a_guest_takes_over_from_a_holder_that_is_killed_amid_its_calls(folder, 
         assert list_texts(memory) == ["first", *texts]
         assert memory.search("first", user="ann", mode="meaning")[0].text == "first"
     with closing(sqlite3.connect(folder / "mnemolog.db")) as database:
-        assert database.execute("SELECT count(*) FROM facts").fetchone() == (61,)
+        assert database.execute("SELECT count(*) FROM facts WHERE stream LIKE '%/memory/%'").fetchone() == (61,)
 
 
 def test_a_guest_loads_nothing_of_the_service(folder, start):
@@ -234,8 +234,7 @@ def test_what_is_no_tenant_is_refused(folder, tenant):
 
 
 def test_a_port_serves_only_those_who_can_read_the_secret(tmp_path, monkeypatch):
-    monkeypatch.delattr(socket, "AF_UNIX", raising=False)
-    monkeypatch.setattr(socket, "socketpair", lambda pair=socket.socketpair(): pair)
+    monkeypatch.setattr(protocol, "SOCKET", "too long for a socket " * 6)
     calls, guest = [], Guest(tmp_path, "hashing")
 
     def echo(call):

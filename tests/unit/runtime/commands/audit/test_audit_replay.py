@@ -39,5 +39,5 @@ def test_a_moment_and_one_thing_are_to_be_named(run: Run, data: Path) -> None:
     """What is none is refused with what to write instead."""
     bring(data, add_memory())
     assert "must be a time such as" in run("audit", "replay", "x", "--as-of", "whenever").err
-    assert run("audit", "replay", "--as-of", "0:0").code == 2
+    assert run("audit", "replay", "--agent", "planner", "--as-of", "0:0").code == 2
     assert run("audit", "replay", "--agent", "bot", "--tenant", "acme", "--as-of", "0:0").code == 2

@@ -1,0 +1,32 @@
+"""The option `--tenant`, which a data folder with one tenant does not need."""
+
+from __future__ import annotations
+
+import argparse
+
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+
+_NAMED = 10
+
+
+def add_tenant_option(command: argparse.ArgumentParser, what: str) -> None:
+    """Add `--tenant` to a command that needs a tenant. `main` fills it in if it is left out."""
+    command.add_argument("--tenant", help=f"{what} (default: the data folder's only tenant)")
+    command.set_defaults(needs_tenant=True)
+
+
+def find_only_tenant(settings: Settings) -> str:
+    """Return the tenant of the data folder. Raises BadConfiguration if it has several, and on Kafka."""
+    from mnemolog.runtime.data_folder import Folder
+    from mnemolog.runtime.embedded.tenants import LOCAL, choose_tenant, list_tenants
+
+    if settings.runtime != "embedded":
+        message = "name the tenant with --tenant"
+        raise BadConfiguration(message)
+    if not (settings.data / "mnemolog.db").exists():
+        return LOCAL
+    folder = Folder(settings.data)
+    if len(tenants := list_tenants(folder)) > 1:
+        message = f"{settings.data} has {len(tenants)} tenants; name one with --tenant: {', '.join(tenants[:_NAMED])}"
+        raise BadConfiguration(message)
+    return choose_tenant(folder)
