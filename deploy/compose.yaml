@@ -20,14 +20,13 @@ x-settings: &settings
   MNEMOLOG_QDRANT: http://qdrant:6333
   MNEMOLOG_HOST: 0.0.0.0
   MNEMOLOG_LOG_FORMAT: json
+  MNEMOLOG_EXTRACT_URL:
+  MNEMOLOG_EXTRACT_MODEL:
   MNEMOLOG_METRICS_TOKEN_FILE: /secrets/metrics-token
 
 x-mnemolog: &mnemolog
   image: mnemolog:0.1.0-light
-  build: &build
-    context: ..
-    dockerfile: deploy/Dockerfile
-    target: light
+  pull_policy: never  # `secrets` builds it, once
   environment: *settings
   read_only: true
   tmpfs: [/tmp]
@@ -111,6 +110,10 @@ services:
   # Creates the key for access tokens, which only gateways get, and the token for metrics. Volumes keep them.
   secrets:
     <<: *mnemolog
+    build: &build
+      context: ..
+      dockerfile: deploy/Dockerfile
+      target: light
     command:
       - python
       - -c
@@ -136,8 +139,15 @@ services:
       secrets: {condition: service_completed_successfully}
       kafka: {condition: service_healthy}
 
+  router:
+    <<: *worker
+    command: [mnemolog, worker, router]
+
+  # Each container has a volume of its own for /data, which Compose keeps when it replaces the container.
   sequencer:
     <<: *worker
+    volumes: ["secrets:/secrets:ro", /data]
+    stop_grace_period: 90s
     command: [mnemolog, worker, sequencer]
 
   projector:
@@ -154,6 +164,16 @@ services:
     <<: *worker
     command: [mnemolog, worker, retention]
     volumes: ["secrets:/secrets:ro", "retention:/data"]
+
+  # Takes the language model from the variables of your shell.
+  extraction:
+    <<: *worker
+    profiles: [extraction]
+    command: [mnemolog, worker, extraction]
+    environment:
+      <<: *settings
+      MNEMOLOG_HEALTH_PORT: "8081"
+      MNEMOLOG_EXTRACT_KEY:
 
   gateway:
     <<: *mnemolog

@@ -38,7 +38,7 @@ groups:
           runbook: docs/operations.md#mnemologprojectionlate
 
       - alert: MnemologSequencerLate
-        expr: max by (partition) (mnemolog_lag_seconds{role="sequencer"}) > 10
+        expr: max by (partition) (mnemolog_lag_seconds{role=~"sequencer|router"}) > 10
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -89,7 +89,7 @@ groups:
         expr: increase(mnemolog_dead_letters_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} records of the command topic could not be read"
+          summary: "{{ $value }} records were unreadable, misrouted, or refused from the inbox"
           runbook: docs/operations.md#mnemologdeadletters
 
       - alert: MnemologUnembedded

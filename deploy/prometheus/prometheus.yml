@@ -19,7 +19,7 @@ scrape_configs:
     authorization:
       credentials_file: /secrets/metrics-token
     dns_sd_configs:
-      - names: [sequencer, projector, vectors, retention]
+      - names: [router, sequencer, projector, vectors, retention, extraction]
         type: A
         port: 8081
         refresh_interval: 15s

@@ -35,3 +35,12 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/component: vectors}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: router
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/component: router}

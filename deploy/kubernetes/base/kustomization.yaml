@@ -8,13 +8,28 @@ labels:
 resources:
   - namespace.yaml
   - service-account.yaml
-  - settings.yaml
   - topics.yaml
+  - router.yaml
   - sequencer.yaml
   - projector.yaml
   - vectors.yaml
   - retention.yaml
+  - extraction.yaml
   - gateway.yaml
   - service.yaml
   - disruption.yaml
   - network.yaml
+# Settings for all processes; change the addresses in an overlay. The name gets a hash, so a change restarts the pods.
+# You create the secrets `secrets`, and `signing`, which only gateways get (../../README.md).
+configMapGenerator:
+  - name: settings
+    literals:
+      - MNEMOLOG_RUNTIME=kafka
+      - MNEMOLOG_KAFKA=kafka-bootstrap.kafka.svc:9092
+      - MNEMOLOG_PARTITIONS=16
+      - MNEMOLOG_REDIS=redis://redis.redis.svc:6379/0
+      - MNEMOLOG_QDRANT=http://qdrant.qdrant.svc:6333
+      - MNEMOLOG_HOST=0.0.0.0
+      - MNEMOLOG_LOG_FORMAT=json
+      - MNEMOLOG_METRICS_TOKEN_FILE=/secrets/metrics-token
+      - MNEMOLOG_HANDOVER_SECONDS=1800

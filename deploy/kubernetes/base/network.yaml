@@ -25,7 +25,7 @@ metadata:
 spec:
   podSelector:
     matchExpressions:
-      - {key: app.kubernetes.io/component, operator: In, values: [sequencer, projector, vectors, retention]}
+      - {key: app.kubernetes.io/component, operator: In, values: [router, sequencer, projector, vectors, retention, extraction]}
   policyTypes: [Ingress]
   ingress:
     - from:
@@ -60,6 +60,18 @@ metadata:
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/component: gateway}
+  policyTypes: [Egress]
+  egress:
+    - ports: [{protocol: TCP, port: 443}]
+---
+# Extraction asks a language model (MNEMOLOG_EXTRACT_URL). Limit this to its address in an overlay.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: language-model
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/component: extraction}
   policyTypes: [Egress]
   egress:
     - ports: [{protocol: TCP, port: 443}]

@@ -1,12 +1,14 @@
+# Each pod keeps its snapshots on a volume, and replays only newer facts after a restart.
 apiVersion: apps/v1
-kind: Deployment
+kind: StatefulSet
 metadata:
   name: sequencer
   labels: {app.kubernetes.io/component: sequencer}
 spec:
   replicas: 2
-  strategy:
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  serviceName: sequencer
+  podManagementPolicy: Parallel
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete, whenScaled: Delete}  # no erasure reaches an idle volume
   selector:
     matchLabels: {app.kubernetes.io/component: sequencer}
   template:
@@ -16,7 +18,7 @@ spec:
       serviceAccountName: mnemolog
       automountServiceAccountToken: false
       enableServiceLinks: false  # a service named mnemolog would set MNEMOLOG_PORT
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 1860  # MNEMOLOG_HANDOVER_SECONDS and a minute
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -64,9 +66,14 @@ spec:
             - {name: tmp, mountPath: /tmp}
             - {name: secrets, mountPath: /secrets, readOnly: true}
       volumes:
-        - name: data
-          emptyDir: {}
         - name: tmp
           emptyDir: {}
         - name: secrets
           secret: {secretName: secrets}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 20Gi}

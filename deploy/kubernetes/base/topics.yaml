@@ -1,4 +1,4 @@
-# Creates missing topics and never changes existing ones. The workers wait until the topics exist.
+# Creates missing topics and never changes existing ones. Workers that start before it exit, and are restarted.
 apiVersion: batch/v1
 kind: Job
 metadata:

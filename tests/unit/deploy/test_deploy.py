@@ -29,7 +29,7 @@ pytestmark = pytest.mark.unit
 ROOT = Path(__file__).parents[3]
 DEPLOY = ROOT / "deploy"
 BASE = DEPLOY / "kubernetes" / "base"
-ROLES = ("sequencer", "projector", "vectors", "retention")
+ROLES = ("router", "sequencer", "projector", "vectors", "retention", "extraction")
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
 HEALTH_PORT = "8081"
 PORT = Settings().port
@@ -55,7 +55,9 @@ def of_kind(kind: str) -> dict[str, Mapping]:
     return {one["metadata"]["name"]: one for one in MANIFESTS if one["kind"] == kind}
 
 
-DEPLOYMENTS = of_kind("Deployment")
+DEPLOYMENTS = of_kind("Deployment") | of_kind("StatefulSet")
+(GENERATED,) = loaded(BASE / "kustomization.yaml")[0]["configMapGenerator"]
+SETTINGS = dict(literal.split("=", 1) for literal in GENERATED["literals"])
 PODS = {name: one["spec"]["template"] for name, one in (DEPLOYMENTS | of_kind("Job")).items()}
 
 
@@ -98,11 +100,11 @@ def test_every_command_is_one(where: str, command: list[str]) -> None:
 
 
 def test_every_role_is_deployed() -> None:
-    """Each role of a worker has a service and a deployment; the auditor and the optional one have none."""
+    """Each role of a worker has a service and a deployment; the auditor has none."""
     roles = {command[2] for _, command in commands() if command[1:2] == ["worker"]}
     worker = parser()._subparsers._group_actions[0].choices["worker"]  # type: ignore[union-attr, index]
     (declared,) = [action.choices for action in worker._actions if action.dest == "role"]
-    assert roles == set(ROLES) == {*declared} - {"all", "audit", "extraction"}
+    assert roles == set(ROLES) == {*declared} - {"all", "audit"}
     assert {*DEPLOYMENTS} == {*ROLES, "gateway"} <= {*SERVICES}
 
 
@@ -181,7 +183,7 @@ def test_services_are_started_in_an_order_that_can_be() -> None:
 def test_what_must_stay_lies_in_named_volumes() -> None:
     """And every named volume is declared and used."""
     used = {volume.split(":")[0] for one in SERVICES.values() for volume in one.get("volumes", ())}
-    assert {volume for volume in used if not volume.startswith(".")} == {*COMPOSE["volumes"]}
+    assert {volume for volume in used if not volume.startswith((".", "/"))} == {*COMPOSE["volumes"]}
     for volume in used:
         assert not volume.startswith(".") or (DEPLOY / volume).is_dir()
     for name in ("kafka", "redis", "qdrant", "prometheus", "grafana"):
@@ -197,13 +199,13 @@ def test_every_manifest_is_applied() -> None:
     listed = loaded(BASE / "kustomization.yaml")[0]["resources"]
     assert {*listed} == {path.name for path in BASE.glob("*.yaml")} - {"kustomization.yaml"}
     assert {one["name"] for one in OVERLAY["replicas"]} <= {*DEPLOYMENTS}
-    assert {one["name"] for one in OVERLAY["configMapGenerator"]} == {*of_kind("ConfigMap")}
+    assert {one["name"] for one in OVERLAY["configMapGenerator"]} == {GENERATED["name"]}
 
 
 def test_the_example_is_a_configuration_that_can_be(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What base and overlay come to is read without a complaint, and asks for TLS wherever it goes."""
     literals = dict(literal.split("=", 1) for literal in OVERLAY["configMapGenerator"][0]["literals"])
-    merged = of_kind("ConfigMap")["settings"]["data"] | literals
+    merged = SETTINGS | literals
     for name in [name for name in os.environ if name.startswith(PREFIX)]:
         monkeypatch.delenv(name)
     for file in OVERLAY["secretGenerator"][0]["files"]:
@@ -218,7 +220,7 @@ def test_the_example_is_a_configuration_that_can_be(tmp_path: Path, monkeypatch:
 
 def test_secrets_are_files_that_somebody_makes() -> None:
     """Settings name files below where the secret is mounted, the same for compose and Kubernetes."""
-    settings = of_kind("ConfigMap")["settings"]["data"]
+    settings = SETTINGS
     literals = dict(literal.split("=", 1) for literal in OVERLAY["configMapGenerator"][0]["literals"])
     files = {value for value in [*settings.values(), *literals.values()] if value.startswith("/secrets/")}
     (everybody, gateways) = OVERLAY["secretGenerator"]
@@ -259,8 +261,11 @@ def test_pods_are_locked_down_and_measured_out(name: str) -> None:
     }
     assert container["resources"]["requests"].keys() == {"cpu", "memory"}
     assert container["resources"]["limits"].keys() == {"memory"}
-    assert {mount["name"] for mount in container["volumeMounts"]} == {volume["name"] for volume in spec["volumes"]}
-    assert container["envFrom"] == [{"configMapRef": {"name": name}} for name in of_kind("ConfigMap")]
+    claims = [claim["metadata"] for claim in DEPLOYMENTS.get(name, {}).get("spec", {}).get("volumeClaimTemplates", ())]
+    assert {mount["name"] for mount in container["volumeMounts"]} == {
+        volume["name"] for volume in spec["volumes"] + claims
+    }
+    assert container["envFrom"] == [{"configMapRef": {"name": GENERATED["name"]}}]
 
 
 @pytest.mark.parametrize("name", DEPLOYMENTS)
@@ -278,10 +283,30 @@ def test_deployments_can_be_rolled(name: str) -> None:
     if name == "retention":
         assert deployment["spec"]["strategy"] == {"type": "Recreate"}
         assert name not in budgets
+    elif name == "extraction":
+        assert deployment["spec"]["replicas"] == 0
     else:
-        assert deployment["spec"]["strategy"]["rollingUpdate"] == {"maxSurge": 1, "maxUnavailable": 0}
+        if name == "sequencer":
+            assert spec["terminationGracePeriodSeconds"] >= int(SETTINGS["MNEMOLOG_HANDOVER_SECONDS"]) + 60
+        else:
+            assert deployment["spec"]["strategy"]["rollingUpdate"] == {"maxSurge": 1, "maxUnavailable": 0}
         assert deployment["spec"]["replicas"] > 1
         assert budgets[name]["spec"]["selector"]["matchLabels"] == labels
+
+
+def test_a_rollout_applies_every_role_and_readers_before_sequencers(tmp_path):
+    (tmp_path / "kubectl").symlink_to(shutil.which("echo"))
+    calls = subprocess.check_output([DEPLOY / "kubernetes" / "rollout.sh", "mine"], env={"PATH": tmp_path}, text=True)
+    applied = re.findall(r"component=(\w+)", calls)
+    assert set(applied) == set(PODS)
+    assert set(applied[: applied.index("sequencer")]) == {"topics", "projector", "vectors", "gateway"}
+    awaited = {f"{one['kind'].lower()}/{name}" for name, one in DEPLOYMENTS.items()}
+    assert set(re.findall(r"rollout status (\S+)", calls)) == awaited
+
+
+def test_each_image_is_built_by_one_service():
+    built = [service["image"] for service in OURS.values() if "build" in service]
+    assert sorted(built) == sorted({service["image"] for service in OURS.values()})
 
 
 def test_the_network_is_closed_but_for_what_is_needed() -> None:
@@ -291,7 +316,7 @@ def test_the_network_is_closed_but_for_what_is_needed() -> None:
     (selected,) = policies["figures"]["spec"]["podSelector"]["matchExpressions"]
     assert selected["values"] == [*ROLES]
     opened = {port["port"] for rule in policies["servers"]["spec"]["egress"] for port in rule["ports"]}
-    data = of_kind("ConfigMap")["settings"]["data"]
+    data = SETTINGS
     servers = " ".join(data[name] for name in ("MNEMOLOG_KAFKA", "MNEMOLOG_REDIS", "MNEMOLOG_QDRANT"))
     assert {int(port) for port in re.findall(r":(\d+)", servers)} <= opened
     issuer = policies["issuer"]["spec"]  # an https:// address, whose keys gateways fetch

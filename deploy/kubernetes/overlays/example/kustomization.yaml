@@ -1,7 +1,7 @@
 # Copy this folder, and enter your registry, your servers and the number of processes.
 #
 #   umask 077; openssl rand -hex 32 > token-key; openssl rand -hex 32 > metrics-token     or leave both secrets to your operator
-#   kubectl apply -k deploy/kubernetes/overlays/yours
+#   deploy/kubernetes/rollout.sh deploy/kubernetes/overlays/yours
 #
 # This example uses servers with TLS and a login. Leave out what your servers do not need. `mnemolog config check` with
 # the same settings lists contradictions.
@@ -17,7 +17,6 @@ replicas:
 configMapGenerator:
   - name: settings
     behavior: merge
-    options: {disableNameSuffixHash: true}
     literals:
       - MNEMOLOG_KAFKA=kafka-1.example.com:9092,kafka-2.example.com:9092,kafka-3.example.com:9092
       - MNEMOLOG_KAFKA_TLS=true
@@ -35,8 +34,6 @@ configMapGenerator:
       - MNEMOLOG_QDRANT_KEY_FILE=/secrets/qdrant-key
 secretGenerator:
   - name: secrets
-    options: {disableNameSuffixHash: true}
     files: [metrics-token, ca.pem, kafka-password, redis-password, qdrant-key]
   - name: signing  # who has this key speaks for every client: only gateways see it
-    options: {disableNameSuffixHash: true}
     files: [token-key]

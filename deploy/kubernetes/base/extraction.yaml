@@ -1,0 +1,73 @@
+# Off until an overlay sets MNEMOLOG_EXTRACT_URL and the number of replicas.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: extraction
+  labels: {app.kubernetes.io/component: extraction}
+spec:
+  replicas: 0
+  strategy:
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  selector:
+    matchLabels: {app.kubernetes.io/component: extraction}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/component: extraction}
+    spec:
+      serviceAccountName: mnemolog
+      automountServiceAccountToken: false
+      enableServiceLinks: false  # a service named mnemolog would set MNEMOLOG_PORT
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/component: extraction}
+      containers:
+        - name: extraction
+          image: mnemolog:0.1.0-light
+          args: [mnemolog, worker, extraction]
+          envFrom:
+            - configMapRef: {name: settings}
+          env:
+            - {name: MNEMOLOG_HEALTH_PORT, value: "8081"}
+          ports:
+            - {name: http, containerPort: 8081}
+          startupProbe:
+            httpGet: {path: /health/live, port: http}
+            periodSeconds: 2
+            failureThreshold: 60
+          livenessProbe:
+            httpGet: {path: /health/live, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /health/ready, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources:
+            requests: {cpu: 250m, memory: 160Mi}
+            limits: {memory: 512Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
+            - {name: secrets, mountPath: /secrets, readOnly: true}
+      volumes:
+        - name: data
+          emptyDir: {}
+        - name: tmp
+          emptyDir: {}
+        - name: secrets
+          secret: {secretName: secrets}
