@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self
 
@@ -271,10 +272,20 @@ class Publisher:
     # ---- memories, messages, policy ----------------------------------------------------------------------------------
 
     def add_memory(
-        self, *, agent: str, invoker: str, content: str, metadata: Json | None = None, key: str = ""
+        self,
+        *,
+        agent: str,
+        invoker: str,
+        content: str,
+        metadata: Json | None = None,
+        created: datetime | str | None = None,
+        key: str = "",
     ) -> Receipt:
-        """Add a memory about an invoker. Its id is the subject of the fact in the outcome."""
-        part = {"content": content} | set_only(metadata=metadata)
+        """Add a memory about an invoker. Its id is the subject of the fact in the outcome.
+
+        `created` is when it was first known, if it comes from another system.
+        """
+        part = {"content": content} | set_only(metadata=metadata, created=_format_time(created))
         return self._transport.send(wished(memory.AddMemory, {"agent": agent, "invoker": invoker}, [part], key=key))
 
     def update_memory(
@@ -293,7 +304,7 @@ class Publisher:
         """Erase a memory."""
         return self._transport.send(wished(memory.DeleteMemory, {"memory": memory_id}, key=key))
 
-    def add_message(
+    def add_message(  # noqa: PLR0913 -- the fields of a message, by name
         self,
         *,
         agent: str,
@@ -302,11 +313,15 @@ class Publisher:
         role: Literal["USER", "ASSISTANT", "SYSTEM", "TOOL"],
         content: str,
         metadata: Json | None = None,
+        name: str | None = None,
+        created: datetime | str | None = None,
         key: str = "",
     ) -> Receipt:
-        """Add a message to a conversation. The first message creates it."""
+        """Add a message to a conversation, which the first one creates. `name` is who said it, `created` when."""
         target = {"agent": agent, "invoker": invoker, "group": group}
-        part = {"role": role, "content": content} | set_only(metadata=metadata)
+        part = {"role": role, "content": content} | set_only(
+            metadata=metadata, name=name, created=_format_time(created)
+        )
         return self._transport.send(wished(message.AddMessage, target, [part], key=key))
 
     def delete_message(self, *, message_id: str, key: str = "") -> Receipt:
@@ -324,3 +339,8 @@ class Publisher:
         """Set for how many days the tenant's records are kept. None means for ever; missing fields stay unchanged."""
         part = given(message_days=message_days, memory_days=memory_days, usage_log_days=usage_log_days)
         return self._transport.send(wished(policy.SetRetention, {}, [part], key=key))
+
+
+def _format_time(time: datetime | str | None) -> str | None:
+    """Take a datetime without a zone as this machine's time, as in `Memory.add`."""
+    return time.astimezone(UTC).isoformat() if isinstance(time, datetime) else time

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Any
 
 import pytest
@@ -210,3 +211,18 @@ def test_a_kafka_that_is_away_is_named() -> None:
     """Nobody listens there: the error names the servers and what to look at."""
     with pytest.raises(Away, match=r"127.0.0.1:1 does not answer.*look whether it runs"):
         Publisher("127.0.0.1:1", tenant="acme", actor="agent/x", bootstrap_timeout_ms=300)
+
+
+def test_a_time_of_creation_and_a_speaker_are_sent_only_if_given():
+    transport = Memory()
+    publisher, owner = Publisher(transport), {"agent": "a", "invoker": "i", "content": "x"}
+    publisher.add_memory(**owner)
+    publisher.add_memory(**owner, created=datetime.fromisoformat("2020-01-02T05:00+02:00"))
+    publisher.add_message(**owner, group="g", role="USER", name="Ann", created="2020-01-02")
+    assert [wish.parts[0] for wish in transport.wishes] == [
+        {"content": "x"},
+        {"content": "x", "created": "2020-01-02T03:00:00+00:00"},
+        {"content": "x", "role": "USER", "name": "Ann", "created": "2020-01-02"},
+    ]
+    with pytest.raises(Invalid, match="created"):
+        publisher.add_memory(**owner, created="yesterday")
