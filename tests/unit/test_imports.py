@@ -40,6 +40,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         "mnemolog.runtime",
     ),
     "mnemolog.integrations": ("mnemolog.client", "mnemolog.integrations"),
+    "mnemolog.consumers": ("mnemolog.domain",),
     "mnemolog.domain": ("mnemolog.domain",),
     "mnemolog.http_client": (),
     "mnemolog.gateway": (

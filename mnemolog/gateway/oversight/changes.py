@@ -133,7 +133,7 @@ CHANGES = (
         answer="Changes",
         parameters=(
             Parameter("before", "the `next` of the previous page: older changes", _WORDS),
-            Parameter("after", "a `latest`, or the id of an event: what came since, oldest first", _WORDS),
+            Parameter("after", "`start`, a `latest`, or the id of an event: what came since, oldest first", _WORDS),
             Parameter("what", "only these kinds, separated by commas, as entries name them", _WORDS),
             Parameter("find", "only with this in a text or name, in any case", {**_WORDS, "maxLength": _LONGEST}),
             Parameter(

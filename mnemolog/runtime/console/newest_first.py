@@ -42,6 +42,8 @@ def cursor(places: Sequence[int]) -> str:
 
 def places_of(text: str, partitions: int) -> list[int]:
     """Parse a cursor. Raises NotAsked if it is invalid."""
+    if text == "start":
+        return [0] * partitions
     places = [int(part) for part in text.split(".")] if _CURSOR.fullmatch(text) else []
     if len(places) != partitions:
         message = "a cursor must be one that an earlier answer named"

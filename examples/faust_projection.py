@@ -1,0 +1,52 @@
+"""A projection of your own as a Faust agent: the memories of all tenants in a table of SQLite.
+
+    export MNEMOLOG_KAFKA=localhost:9092
+    python examples/faust_projection.py worker
+
+After a crash Faust delivers the last records again, so every statement here can be repeated.
+"""
+
+import os
+import sqlite3
+from typing import Any
+
+import faust
+
+from mnemolog.consumers import Change, Erasure, MemoryAdded, MemoryRestored, MemoryRetired, MemoryUpdated, decode_record
+
+PREFIX = os.environ.get("MNEMOLOG_TOPIC_PREFIX", "")
+
+app = faust.App(
+    f"{PREFIX}memory-copy",
+    broker=[f"kafka://{server}" for server in os.environ["MNEMOLOG_KAFKA"].split(",")],
+    processing_guarantee="exactly_once",  # Faust's only way to skip the records of aborted transactions
+    topic_disable_leader=True,
+    web_enabled=False,
+)
+facts = app.topic(f"{PREFIX}memory.facts", key_serializer="raw", value_serializer="raw", allow_empty=True)
+
+database = sqlite3.connect("memories.db", isolation_level=None)
+database.execute("PRAGMA secure_delete = ON")
+database.execute("CREATE TABLE IF NOT EXISTS memories (id PRIMARY KEY, tenant, person, text, current)")
+
+
+@app.agent(facts)
+async def copy_memories(stream: faust.StreamT[Any]) -> None:
+    """Apply each fact to the table."""
+    async for event in stream.events():
+        record = event.message
+        match fact := decode_record(record.key, record.value, record.headers):
+            case Change(payload=MemoryAdded(invoker=person, content=text)):
+                database.execute("REPLACE INTO memories VALUES (?, ?, ?, ?, 1)", (fact.id, fact.tenant, person, text))
+            case Change(payload=MemoryUpdated(), fields={"content": text}):
+                database.execute("UPDATE memories SET text = ? WHERE id = ?", (text, fact.id))
+            case Change(payload=MemoryRetired()):
+                database.execute("UPDATE memories SET current = 0 WHERE id = ?", (fact.id,))
+            case Change(payload=MemoryRestored()):
+                database.execute("UPDATE memories SET current = 1 WHERE id = ?", (fact.id,))
+            case Erasure(ids=ids):
+                database.executemany("DELETE FROM memories WHERE id = ?", zip(ids))
+
+
+if __name__ == "__main__":
+    app.main()

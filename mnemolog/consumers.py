@@ -1,0 +1,131 @@
+"""Decode the records of `memory.facts`, as any Kafka client returns them, for projections of your own.
+
+match decode_record(record.key, record.value, record.headers):
+    case Change(id=id, payload=MemoryAdded(content=text)): ...
+    case Erasure(ids=ids): ...
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryRestored, MemoryRetired, MemoryUpdated
+from mnemolog.domain.aggregates.message import MessageAdded, MessageReinstated, MessageWithdrawn
+from mnemolog.domain.aggregates.session import EventAppended, EventDeleted, EventUpdated, SessionCreated, SessionDeleted
+from mnemolog.domain.catalogue import FACTS
+from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.records import CONTROL_KEY
+from mnemolog.domain.values.schema import Payload
+from mnemolog.domain.values.streams import fact_key, own_id
+
+__all__ = [
+    "Change",
+    "Erasure",
+    "EventAppended",
+    "EventDeleted",
+    "EventUpdated",
+    "Malformed",
+    "MemoryAdded",
+    "MemoryDeleted",
+    "MemoryRestored",
+    "MemoryRetired",
+    "MemoryUpdated",
+    "MessageAdded",
+    "MessageReinstated",
+    "MessageWithdrawn",
+    "SessionCreated",
+    "SessionDeleted",
+    "Tombstone",
+    "decode_record",
+]
+
+_Raw = bytes | str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Fact:
+    key: str
+    type: str
+    tenant: str
+    stream: str
+    version: int
+    """Its place in the stream, counted from 1 as the API counts a memory's versions; the record counts from 0."""
+    time: datetime
+    actor: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Change(_Fact):
+    """Something was added or changed."""
+
+    id: str
+    """The id that the API shows; for a session's event, `SESSION/NUMBER`."""
+    fields: Mapping[str, Any]
+    """Exactly what the fact sets. An update leaves all other fields as they are."""
+    payload: Payload | None
+    """The same as a model, with defaults for what is not set; None for a type that is newer than this package."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Erasure(_Fact):
+    """Delete every copy of the things with these `ids`, or of the facts with these `keys`. It stays in the topic."""
+
+    ids: tuple[str, ...]
+    keys: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Tombstone:
+    """Makes Kafka delete the fact with this key. It follows an `Erasure`, and is itself deleted after two days."""
+
+    key: str
+
+
+def decode_record(
+    key: _Raw, value: _Raw, headers: Mapping[str, _Raw] | Iterable[tuple[str, _Raw]] | None
+) -> Change | Erasure | Tombstone | None:
+    """Decode a record; None for the sequencer's own bookkeeping. Raises Malformed if it is not of the fact topic."""
+    try:
+        name = _to_text(key)
+        if name == CONTROL_KEY:
+            return None
+        if value is None:
+            return Tombstone(name)
+        texts = {header: _to_text(raw) for header, raw in dict(headers or ()).items()}
+        return _decode_fact(name, json.loads(value)["body"], texts)
+    except (KeyError, ValueError, TypeError) as error:
+        message = "this is no record of memory.facts; pass its key, value and headers as Kafka has them"
+        raise Malformed(message) from error
+
+
+def _decode_fact(key: str, body: dict[str, Any], headers: Mapping[str, str]) -> Change | Erasure:
+    kind, stream = headers["ce_type"], headers["stream"]
+    common: dict[str, Any] = {
+        "key": key,
+        "type": kind,
+        "tenant": headers["tenant"],
+        "stream": stream,
+        "version": int(headers["version"]) + 1,
+        "time": datetime.fromisoformat(headers["ce_time"]),
+        "actor": headers["actor"],
+    }
+    if ".erased." in kind:
+        took = Erased.model_validate(body).took
+        ids = dict.fromkeys(_make_id(stream, fact.subject) for fact in took)
+        return Erasure(**common, ids=tuple(ids), keys=tuple(fact_key(stream, fact.version) for fact in took))
+    payload = FACTS[kind].model_validate(body) if kind in FACTS else None
+    return Change(**common, id=_make_id(stream, headers["ce_subject"]), fields=body, payload=payload)
+
+
+def _make_id(stream: str, subject: str) -> str:
+    kind, _, entry = subject.rpartition("/")
+    return f"{own_id(stream)}/{entry}" if kind == "event" else entry
+
+
+def _to_text(raw: _Raw) -> str:
+    return raw.decode() if isinstance(raw, bytes) else raw or ""

@@ -1,0 +1,33 @@
+"""The decoder for other people's projections, on the bytes that a sequencer sends to Kafka."""
+
+import pytest
+
+from mnemolog.consumers import Malformed, MessageAdded, Tombstone, decode_record
+from mnemolog.domain.values.topics import FACTS
+from mnemolog.workers.log.kafka_records import produced_by
+from tests import wishes
+from tests.unit.domain.test_sequencer import Partition
+
+pytestmark = pytest.mark.unit
+
+
+def decode_all(transaction):
+    return [decode_record(*record) for record in produced_by(transaction)[FACTS]]
+
+
+def test_an_erasure_names_what_the_changes_named():
+    partition = Partition()
+    _, second = decode_all(partition.run(wishes.add_message(), wishes.add_message()))
+    assert isinstance(second.payload, MessageAdded)
+    assert (second.tenant, second.version) == ("acme", 2)
+    erasure, tombstone = decode_all(partition.run(wishes.delete_message(second.id)))
+    assert (erasure.ids, erasure.keys, tombstone) == ((second.id,), (second.key,), Tombstone(second.key))
+    assert decode_all(partition.sequencer.marked()) == [None]
+
+
+def test_a_newer_type_is_passed_on_and_a_foreign_record_is_refused():
+    ((key, value, headers),) = produced_by(Partition().run(wishes.add_memory("tea")))[FACTS]
+    change = decode_record(key, value, dict(headers) | {"ce_type": "memory.pinned.v1"})
+    assert (change.payload, change.fields["content"]) == (None, "tea")
+    with pytest.raises(Malformed, match="no record of"):
+        decode_record(key, value, None)
