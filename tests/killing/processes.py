@@ -77,6 +77,11 @@ class Node:
         return self._process
 
     @property
+    def pid(self) -> int:
+        """The process id."""
+        return self._running().pid
+
+    @property
     def url(self) -> str:
         """Where its page is."""
         return f"http://127.0.0.1:{self._port}"
