@@ -27,13 +27,13 @@ PYTEST := $(PY) -m pytest --numprocesses logical --maxprocesses 4 --dist loadgro
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help demo serve stack demo-stack test test-slow test-all simulate kill load soak check bench docs site constraints clean
+.PHONY: help demo serve stack demo-stack test test-slow test-all test-containers simulate kill load soak check bench docs site constraints clean
 
 help: ## List the targets
 	@if [ -t 1 ]; then bold=$$(printf '\033[1m'); plain=$$(printf '\033[0m'); else bold=; plain=; fi; \
 	printf 'mnemolog: make TARGET [ARGS="…"]\n\n'; \
 	sed -n 's/^\([a-z][a-z-]*\):.*## \(.*\)$$/\1	\2/p' $(firstword $(MAKEFILE_LIST)) | \
-	while IFS='	' read -r target text; do printf '  %s%-12s%s %s\n' "$$bold" "$$target" "$$plain" "$$text"; done
+	while IFS='	' read -r target text; do printf '  %s%-16s%s %s\n' "$$bold" "$$target" "$$plain" "$$text"; done
 
 demo: $(SERVER) ## Watch the story: sessions, a conflict, memories, a search by meaning, the log behind it
 	@$(PY) -m mnemolog.runtime.cli demo $(ARGS)
@@ -55,6 +55,9 @@ test-slow: $(MODELS) ## Run the others: long kills, 2,000 worlds, every request 
 
 test-all: $(MODELS) ## Run both
 	@$(PYTEST) tests $(ARGS)
+
+test-containers: $(MODELS) ## Run all tests of servers, with Kafka, Redis and Qdrant in Docker; fails if one cannot be had
+	@MNEMOLOG_TEST_CONTAINERS=1 $(PYTEST) tests/contract tests/system tests/sdk $(ARGS)
 
 simulate: $(READY) ## Live 20,000 simulated worlds of crashes, zombies, erasures (ARGS="--seed 17" for one)
 	@$(PY) -m pytest tests/simulation --quiet --runs 20000 $(ARGS)

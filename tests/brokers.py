@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-import pytest
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
 from deploy.stack.kafka import Broker, CannotStart
@@ -23,6 +22,7 @@ from mnemolog.runtime.distributed.clients import cluster
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests import containers
+from tests.containers import skip_or_fail
 
 NAMED = "MNEMOLOG_TEST_KAFKA"
 _SETTINGS = {
@@ -89,7 +89,7 @@ def mortal(folder: Path) -> Iterator[Broker]:
         broker = Broker(folder)
         broker.start()
     except CannotStart as error:
-        pytest.skip(f"no local Kafka: {error}")
+        skip_or_fail(f"no local Kafka: {error}")
     yield broker
     broker.stop()
 
@@ -114,7 +114,7 @@ def kafka(folder: Path) -> Iterator[Kafka]:
         broker.start()
     except CannotStart as error:
         used["Kafka"] = f"none: {not_had}, and {error}"
-        pytest.skip(f"no Kafka: {not_had}, and {error}; name one in {NAMED}")
+        skip_or_fail(f"no Kafka: {not_had}, and {error}; name one in {NAMED}")
     used["Kafka"] = f"a local broker at {broker.servers} ({not_had})"
     try:
         yield Kafka(broker.servers, broker)

@@ -13,7 +13,7 @@ import pytest
 
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.runtime.process.server_process import run
-from tests import brokers, qdrants, servers_redis
+from tests import brokers, containers, qdrants, servers_redis
 from tests.secured import Secured, started
 
 pytest_plugins = ["tests.selection"]
@@ -64,6 +64,11 @@ def _tls_connections(request: pytest.FixtureRequest) -> Iterator[None]:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", ResourceWarning)
             gc.collect()
+
+
+def pytest_sessionstart() -> None:
+    if containers.REQUIRED:
+        containers.require_images()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

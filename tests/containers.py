@@ -1,16 +1,20 @@
 """Servers in containers, where a Docker engine answers and has or gets the images: the second choice of the tests.
 
 The first is a server named in the environment, the last one started from this machine's own programs.
+With `MNEMOLOG_TEST_CONTAINERS=1` (`make test-containers`), a server that cannot be had is a failure, never a skip.
 """
 
 from __future__ import annotations
 
 import atexit
 import contextlib
+import os
 from collections.abc import Callable, Mapping
 from functools import cache
+from typing import NoReturn
 
 import docker
+import pytest
 from docker.errors import DockerException
 from requests.exceptions import RequestException
 from testcontainers.core.container import DockerContainer
@@ -21,6 +25,7 @@ from deploy.stack.kafka import free_port
 KAFKA_IMAGE = "apache/kafka:4.3.1"
 REDIS_IMAGE = "redis:7.4"
 QDRANT_IMAGE = "qdrant/qdrant:v1.18.3"
+REQUIRED = bool(os.environ.get("MNEMOLOG_TEST_CONTAINERS"))
 _ENGINE_SECONDS = 3
 _PULL_SECONDS = 120
 _START_SECONDS = 60
@@ -28,6 +33,22 @@ _START_SECONDS = 60
 
 class NotHad(Exception):
     """There is no container; the text says why."""
+
+
+def require_images() -> None:
+    """End the run unless an engine answers and has all images."""
+    try:
+        for image in (KAFKA_IMAGE, REDIS_IMAGE, QDRANT_IMAGE):
+            _image(image)
+    except NotHad as error:
+        pytest.exit(f"the tests cannot run in containers: {error}", returncode=1)
+
+
+def skip_or_fail(reason: str) -> NoReturn:
+    """End a test whose server cannot be had."""
+    if REQUIRED:
+        pytest.fail(reason)
+    pytest.skip(reason)
 
 
 @cache
@@ -94,11 +115,18 @@ def redis() -> str:
 @cache
 def qdrant() -> str:
     """Return the URL of a Qdrant in a container, which goes with the run. Raises NotHad."""
-    _image(QDRANT_IMAGE)
-    container = DockerContainer(QDRANT_IMAGE).with_exposed_ports(6333).with_env("QDRANT__TELEMETRY_DISABLED", "true")
-    _started(container, "Qdrant HTTP listening on 6333")
+    url, container = start_qdrant()
     atexit.register(container.stop)
-    return f"http://{container.get_container_host_ip()}:{container.get_exposed_port(6333)}"
+    return url
+
+
+def start_qdrant() -> tuple[str, DockerContainer]:
+    """Start a Qdrant on a fixed port, which it keeps when it is started again. Raises NotHad."""
+    _image(QDRANT_IMAGE)
+    port = free_port()
+    container = DockerContainer(QDRANT_IMAGE).with_bind_ports(6333, port).with_env("QDRANT__TELEMETRY_DISABLED", "true")
+    _started(container, "Qdrant HTTP listening on 6333")
+    return f"http://{container.get_container_host_ip()}:{port}", container
 
 
 def _started(container: DockerContainer, says: str) -> None:
@@ -109,4 +137,6 @@ def _started(container: DockerContainer, says: str) -> None:
         with contextlib.suppress(DockerException):
             container.stop()
         message = f"the container of {container.image} does not start: {error}"
+        if REQUIRED:
+            pytest.fail(message)
         raise NotHad(message) from error

@@ -31,7 +31,9 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.qdrant_index.client import Collection, answered, connect
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from tests import containers
+from tests.containers import skip_or_fail
 from tests.servers_redis import free_port
+from tests.waiting import until
 
 NAMED, BINARY = "MNEMOLOG_TEST_QDRANT", "MNEMOLOG_TEST_QDRANT_BINARY"
 _START_SECONDS = 120
@@ -49,7 +51,7 @@ class QdrantServer:
         program = os.environ.get(BINARY)
         if not program:
             used[f"none to kill: {BINARY} names no program"] = None
-            pytest.skip(f"no Qdrant server to start and kill: {BINARY} names no program")
+            skip_or_fail(f"no Qdrant server to start and kill: {BINARY} names no program")
         self._program = program
         self.folder = Path(tempfile.mkdtemp(prefix="mnemolog-qdrant-"))
         self._ports = free_port(), free_port()
@@ -96,9 +98,33 @@ class QdrantServer:
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
+class QdrantContainer(QdrantServer):
+    """The same in a container."""
+
+    def __init__(self) -> None:
+        self.url, self._container = containers.start_qdrant()
+        used[f"a container of {containers.QDRANT_IMAGE}"] = None
+        until(self._answers)
+
+    def start(self) -> None:
+        self._container.get_wrapped_container().start()
+        until(self._answers)
+
+    def kill(self) -> None:
+        self._container.get_wrapped_container().stop(timeout=0)
+
+    def remove(self) -> None:
+        self._container.stop()
+
+
+def start_own() -> QdrantServer:
+    """Return a server of the caller's own; skip where there is none."""
+    return QdrantContainer() if containers.REQUIRED else QdrantServer()
+
+
 def killable() -> QdrantServer | None:
     """Return a server of the caller's own; None where there is no program to start."""
-    return QdrantServer() if os.environ.get(BINARY) else None
+    return start_own() if containers.REQUIRED or os.environ.get(BINARY) else None
 
 
 @cache
@@ -107,9 +133,8 @@ def named() -> str:
     if url := os.environ.get(NAMED):
         used[f"the server that {NAMED} names"] = None
         return url
-    if not os.environ.get(BINARY):
+    if (server := killable()) is None:
         return ""
-    server = QdrantServer()
     atexit.register(server.remove)
     return server.url
 
@@ -132,7 +157,7 @@ def shared_server() -> str:
     if url := named():
         return url
     url, why = _contained()
-    return url or pytest.skip(f"no Qdrant server: {why}")
+    return url or skip_or_fail(f"no Qdrant server: {why}")
 
 
 def local_client() -> AsyncQdrantClient:

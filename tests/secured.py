@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import pytest
 import redis
 
 from deploy.stack.kafka import Broker, CannotStart, Login, free_port
 from deploy.stack.redis_program import redis_program
 from tests.brokers import Kafka, used
 from tests.certificates import Authority, Pair
+from tests.containers import skip_or_fail
 
 USER, PASSWORD = "mnemolog", 'two words: "a/b@c#%d"'
 """A password with what a URL or a file of settings may stumble over."""
@@ -59,7 +59,7 @@ def started(folder: Path) -> Iterator[Secured]:
         broker = Broker(folder / "kafka", settings=_RULES, login=Login(server.both, authority.ca, PASSWORDS))
     except CannotStart as error:
         used["Kafka and Redis with TLS"] = f"none: {error}"
-        pytest.skip(f"no servers with TLS: {error}")
+        skip_or_fail(f"no servers with TLS: {error}")
     with contextlib.ExitStack() as stopping:
         broker.start()
         stopping.callback(broker.stop)

@@ -18,11 +18,10 @@ import time
 from functools import cache
 from pathlib import Path
 
-import pytest
-
 from deploy.stack.kafka import CannotStart
 from deploy.stack.redis_program import redis_program
 from tests import containers
+from tests.containers import skip_or_fail
 
 NAMED = "MNEMOLOG_TEST_REDIS"
 SLOTS = 16_384
@@ -45,7 +44,7 @@ class RedisServer:
         try:
             program = redis_program()
         except CannotStart as error:
-            pytest.skip(f"no Redis to start: {error}")
+            skip_or_fail(f"no Redis to start: {error}")
         self.folder = Path(tempfile.mkdtemp(prefix="mnemolog-redis-"))  # short: a socket's path has 107 bytes
         self._socket = self.folder / "s"
         self.command = [str(program), "--port", str(port), "--unixsocket", str(self._socket)]
@@ -66,7 +65,7 @@ class RedisServer:
             if self._process.poll() is not None:
                 break
             time.sleep(0.02)
-        pytest.skip(f"Redis does not start: {(self.folder / 'log').read_text()[-500:]}")
+        skip_or_fail(f"Redis does not start: {(self.folder / 'log').read_text()[-500:]}")
 
     def ask(self, *words: str) -> str:
         """Send one command, apart from any client, and return the first line of the answer; empty if nobody answers."""

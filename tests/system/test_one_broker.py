@@ -17,6 +17,7 @@ from mnemolog.workers.log import kafka_transaction
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_transaction import Writer
 from tests.brokers import Kafka
+from tests.containers import skip_or_fail
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -31,7 +32,7 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         broker = Broker(tmp_path_factory.mktemp("alone"), settings=_COPIES)
         broker.start()
     except CannotStart as error:
-        pytest.skip(f"no local Kafka: {error}")
+        skip_or_fail(f"no local Kafka: {error}")
     yield Kafka(broker.servers, broker).topics(1)
     broker.stop()
 

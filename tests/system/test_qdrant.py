@@ -40,7 +40,7 @@ EMBEDDER = HashingEmbedder()
 @pytest.fixture
 def server() -> Iterator[qdrants.QdrantServer]:
     """Give a server of the test's own."""
-    own = qdrants.QdrantServer()
+    own = qdrants.start_own()
     yield own
     own.remove()
 

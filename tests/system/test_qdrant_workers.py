@@ -26,7 +26,7 @@ from mnemolog.projections.qdrant_index.client import Collection, connect
 from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.brokers import Kafka
-from tests.qdrants import QdrantServer
+from tests.qdrants import QdrantServer, start_own
 from tests.servers_redis import RedisServer, free_port
 from tests.system.gateways import Workers, gateway, surround
 
@@ -120,7 +120,7 @@ def searched(gateway: ServerProcess, agent: str, text: str, threshold: float) ->
 @pytest.fixture(scope="module")
 def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
     """Return a deployment of four partitions that is ready."""
-    qdrant = QdrantServer()
+    qdrant = start_own()
     base, redis, cluster = tmp_path_factory.mktemp("qdrant"), RedisServer(), kafka.topics(4)
     with contextlib.ExitStack() as stack:
         stack.callback(qdrant.remove)

@@ -23,6 +23,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 from tests import wishes
 from tests.brokers import Kafka
+from tests.containers import skip_or_fail
 from tests.system.sequencers import Sequencers, envelope, story
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
@@ -36,7 +37,7 @@ def three(tmp_path: Path) -> Iterator[tuple[Sequence[Broker], Cluster]]:
     try:
         started = several(tmp_path / "kafka")
     except CannotStart as error:
-        pytest.skip(f"no local Kafka: {error}")
+        skip_or_fail(f"no local Kafka: {error}")
     try:
         named = Kafka(started[0].servers).topics(_PARTITIONS, replication=3, min_insync=2)
         yield started, replace(named, poll=0.02, fetch_wait=20)

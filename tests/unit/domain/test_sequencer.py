@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from mnemolog.domain.aggregates.message import AddMessages
 from mnemolog.domain.codec import Envelope, decode_fact, decode_outcome, encode_command
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.routing import slot_of_command
@@ -343,3 +344,19 @@ def test_nothing_to_decide_leaves_nothing() -> None:
     """An empty batch says the position, and no more."""
     done = Partition().run()
     assert (done.position, done.last, done.facts, done.outcomes, done.control) == (Position(0, 0), "", (), (), True)
+
+
+def test_a_batch_ends_at_its_limit_of_work_and_the_next_goes_on_there():
+    partition = Partition()
+    target = {"agent": "a", "invoker": "i", "group": "g"}
+    large = AddMessages.model_validate({"target": target, "parts": [{"role": "USER", "content": "x"}] * 200})
+    records = [partition.record(large) for _ in range(7)]
+    first = partition.run(*records)
+    second = partition.run(*records[first.position.offset :])
+    assert (len(first.facts), len(second.facts), second.position.offset) == (1_000, 400, 7)
+
+
+def test_a_misrouted_command_leaves_a_dead_letter_that_names_its_partition():
+    right = slot_of("acme", "bot", "ann") % 2
+    (letter,) = Partition(partition=1 - right, partitions=2).run(add_memory()).dead_letters
+    assert f"belongs to partition {right}" in letter.reason
