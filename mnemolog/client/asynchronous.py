@@ -242,8 +242,6 @@ class AsyncMemory:
             await asyncio.sleep(wait)
         raise AssertionError
 
-    _ask = send
-
 
 class AsyncConversation:
     """The messages between a user and an agent, in order."""
@@ -265,7 +263,8 @@ class AsyncConversation:
         """
         added: list[Message] = []
         for batch in requests.split_messages(messages):
-            added += await self._send(requests.say(self.name, self._whose, batch))
+            page = await self._send(requests.say(self.name, self._whose, batch))
+            added += page
         return added
 
     async def messages(self, last: int | None = None) -> list[Message]:

@@ -177,7 +177,7 @@ def format_name(argument: str, value: object) -> str:
     """Return an id or a name as text. Raises Invalid."""
     if isinstance(value, uuid.UUID):
         return str(value)
-    if isinstance(value, Integral) and not isinstance(value, bool):
+    if not isinstance(value, bool) and isinstance(value, Integral):
         return str(int(value))
     if not isinstance(value, str) or not value.strip():
         message = f"{argument}: must be a text that is not blank, a whole number or a UUID"

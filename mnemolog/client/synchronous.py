@@ -262,7 +262,8 @@ class Conversation:
         """
         added: list[Message] = []
         for batch in requests.split_messages(messages):
-            added += self._send(requests.say(self.name, self._whose, batch))
+            page = self._send(requests.say(self.name, self._whose, batch))
+            added += page
         return added
 
     def messages(self, last: int | None = None) -> list[Message]:
