@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import Any, cast
+from typing import cast
 
 from mnemolog.domain.erasure.owner import shown
 from mnemolog.domain.ports.queries import (
@@ -149,7 +149,9 @@ class StoreQueries:
             rows = await self._store.page(partition, index, skip=skip, limit=limit, matches=matches)
             total = await self._store.count(partition, index, matches)
             return CountedPage(cast("Sequence[SessionRow]", [row for _, _, row in rows]), total)
-        found = [row for _, _, row in await self._store.page(partition, index, matches=matches) if _fits(row, wanted)]
+        indexes = {names.by_invoker("sessions", tenant, user) for user in wanted.participants} or {index}
+        sources = [Source(partition, name, matches + match_fields(space=space)) for name in indexes]
+        found = [row for _, _, row in await merge_pages(self._store, sources) if _fits(row, wanted)]
         return CountedPage(cast("Sequence[SessionRow]", found[skip : skip + limit]), len(found))
 
     async def events(self, tenant: str, session: str, wanted: EventFilter) -> CountedPage[EventRow]:
@@ -315,6 +317,4 @@ class StoreQueries:
 
 
 def _fits(row: Row, wanted: SessionFilter) -> bool:
-    if wanted.participants and not set(wanted.participants) & set(cast("list[Any]", row["participants"])):
-        return False
     return not wanted.description or wanted.description.casefold() in (row["description"] or "").casefold()

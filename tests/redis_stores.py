@@ -15,7 +15,7 @@ from tests.servers_redis import shared_redis
 
 def forged(row, **fields):
     """Return a stored row with other fields."""
-    return pack_row(unpack_fields(row) | fields, unpack_places(row))
+    return pack_row("key", unpack_fields(row, "key") | fields, unpack_places(row))
 
 
 class Corner:

@@ -45,18 +45,28 @@ _T = TypeVar("_T")
 
 OpenFacts = Callable[[], AbstractAsyncContextManager[Facts]]
 """Opens the log for one question, on the event loop of that question's thread."""
+Shortlist = Callable[[Scope, str, int, int], Awaitable[Collection[str]]]
+"""Returns the ids of the memories that can be the best hits for a query: so many, at a time (µs)."""
 
 
 class LogAudits:
     """Answers audit questions from a log."""
 
-    def __init__(self, opened: OpenFacts, index: FactIndex, project: Project, embedder: Embedder) -> None:
+    def __init__(
+        self,
+        opened: OpenFacts,
+        index: FactIndex,
+        project: Project,
+        embedder: Embedder,
+        shortlist: Shortlist | None = None,
+    ) -> None:
         """`opened` opens the log, `project` makes the rows of the views, `embedder` makes the vectors for searches."""
         self._opened = opened
         self._index = index
         self._partitions = index.partitions
         self._project = project
         self._embedder = embedder
+        self._shortlist = shortlist
         self._vectors: dict[bytes, tuple[float, Sequence[float]]] = {}
         self._threads = ThreadPoolExecutor(_AT_ONCE, "mnemolog-audit")
         self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
@@ -90,8 +100,11 @@ class LogAudits:
         return {"model": self._embedder.model, "value": found, "erased": _erased(then)}
 
     async def find(self, scope: Scope, query: str, threshold: float, top: int, as_of: str) -> Sequence[FoundMemory]:
-        """Search like `search`, and return the rows as the views had them."""
-        _, hits = await self._search(scope, query, threshold, as_of, silent)
+        """Search like `search`, and return the rows as the views had them. This reads only a shortlist's facts."""
+        selection, at = None, _moment(as_of).time
+        if self._shortlist is not None and at is not None:
+            selection = await self._index.streams(scope.tenant, await self._shortlist(scope, query, top, at))
+        _, hits = await self._search(scope, query, threshold, as_of, silent, selection)
         return [FoundMemory(cast("MemoryRow", row.fields), similarity) for similarity, row in hits[:top]]
 
     async def earlier(self, tenant: str, ids: Collection[str]) -> Earlier:
@@ -102,7 +115,13 @@ class LogAudits:
     # ---- inside ------------------------------------------------------------------------------------------------------
 
     async def _search(
-        self, scope: Scope, query: str, threshold: float, as_of: str, told: OnProgress
+        self,
+        scope: Scope,
+        query: str,
+        threshold: float,
+        as_of: str,
+        told: OnProgress,
+        selection: Selection | None = None,
     ) -> tuple[Then, list[tuple[float, PastRow]]]:
         moment = _moment(as_of)
         question = AuditQuestion(scope.tenant, agent=scope.agent, invoker=scope.invoker)
@@ -117,7 +136,7 @@ class LogAudits:
                 raise NotAsked(message)
             return then, self._ranked(query, memories, then.texts, told)
 
-        then, hits = await self._ask(scope.tenant, await self._select(question), ranked)
+        then, hits = await self._ask(scope.tenant, selection or await self._select(question), ranked)
         asyncio.get_running_loop().call_later(_FOR, self._let_go)
         return then, [hit for hit in hits if reaches(hit[0], threshold)]
 

@@ -264,16 +264,13 @@ _SCANNED = 500
 
 
 async def keys_like(wire: Wire, prefix: str) -> AsyncIterator[list[bytes]]:
-    """Yield the keys that begin with a prefix, some at a time, each once. Redis walks through all its keys for this."""
+    """Yield the keys that begin with a prefix, some at a time, maybe twice. Redis walks through all its keys."""
     cursor, pattern = b"0", _literal(prefix) + "*"
-    seen: set[bytes] = set()
     while True:
         async with wire.link(prefix) as link:
             ((cursor, keys),) = await link.ask(("SCAN", cursor, "MATCH", pattern, "COUNT", _SCANNED))
-        fresh = [key for key in dict.fromkeys(keys) if key not in seen]  # SCAN may name a key twice
-        seen.update(fresh)
-        if fresh:
-            yield fresh
+        if keys:
+            yield keys
         if cursor == b"0":
             return
 

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 
-from mnemolog.domain.ports.audit import StoredIndex, StoredRow
-from mnemolog.domain.ports.storage import Checkpoint
+from mnemolog.domain.ports.audit import StoredRow
+from mnemolog.domain.ports.storage import NO_END, Checkpoint
+from mnemolog.domain.ports.stored_index import StoredIndex, digest_members
 from mnemolog.domain.values.errors import Corrupt
+from mnemolog.domain.values.view_ops import Append
 from mnemolog.projections.redis_store.client import Client, Wire, keys_like
-from mnemolog.projections.redis_store.packing import unpack_fields, unpack_member, unpack_places
+from mnemolog.projections.redis_store.packing import stem_of, unpack_fields, unpack_member, unpack_places
+from mnemolog.projections.redis_store.plan import Names
+from mnemolog.projections.redis_store.scripts import OFFSETS
 from mnemolog.projections.redis_store.versions import DISCARDED, Following, parse_checkpoint
 
 _STEP = 500
+_SHORT = 20
 _ATTEMPTS = 10
 
 
@@ -47,19 +52,54 @@ class RedisDump:
         names = await self._versions.names(partition)
         prefix = names.index("")
         async for keys in self._keys(prefix, None if only is None else [names.index(name) for name in only]):
-            found = await self._wire.ask(*(("ZRANGE", key, 0, -1, "WITHSCORES") for key in keys))
-            for key, reply in zip(keys, found, strict=True):
-                if reply:
-                    # Every score must be 0: another one would change the order in which pages are read.
-                    members = [
-                        unpack_member(m) if float(score) == 0 else (0, "?")
-                        for m, score in zip(*[iter(reply)] * 2, strict=True)
-                    ]
-                    yield StoredIndex(key.removeprefix(prefix.encode()).decode(), members, len(members))
+            some = [key.removeprefix(prefix.encode()).decode() for key in keys]
+            firsts = (("ZRANGE", key, 0, _STEP - 1, "WITHSCORES") for key in keys)
+            scores, *pages = await self._wire.ask(("ZMSCORE", names.directory, *some), *firsts)
+            for name, score, page in zip(some, scores, pages, strict=True):
+                if page or score is not None:
+                    yield StoredIndex(name, *await self._digest(names, name, page), listed=score == b"0")
+        if only is None:
+            async for name in self._listed_in_vain(names):
+                yield StoredIndex(name, 0, 0)
+
+    async def find_unlisted(self, partition: int, expected: Sequence[Append]) -> Sequence[str]:
+        """Return the names of the lists that lack some of these fact offsets."""
+        names, lacking = await self._versions.names(partition), list[str]()
+        # Most lists are a memory's, and short: their first offsets are read together.
+        firsts = await self._wire.ask(*(("LRANGE", names.offsets(name), 0, _SHORT) for name, _ in expected))
+        for (name, offsets), first in zip(expected, firsts, strict=True):
+            if missing := set(offsets).difference(map(int, first)):
+                keys = [names.checkpoint, names.offsets(name)]
+                _, *found = await self._wire.run(OFFSETS, keys, offsets[0], offsets[-1] + 1, NO_END, "first")
+                if missing.difference(int(offset) for page in found for offset in page):
+                    lacking.append(name)
+        return lacking
 
     async def close(self) -> None:
         """Close every connection."""
         await self._wire.close()
+
+    async def _digest(self, names: Names, index: str, page: Sequence[bytes]) -> tuple[int, int]:
+        """Return the digest and the number of an index's members, given their first page."""
+        digest, size, stem = 0, 0, stem_of(index)
+        while True:
+            # Every score must be 0: another one would change the order in which pages are read.
+            pairs = zip(page[::2], page[1::2], strict=True)
+            digest += digest_members(unpack_member(one, stem) if score == b"0" else (0, "?") for one, score in pairs)
+            size += len(page) // 2
+            if len(page) < 2 * _STEP:
+                return digest, size
+            (page,) = await self._wire.ask(("ZRANGE", names.index(index), size, size + _STEP - 1, "WITHSCORES"))
+
+    async def _listed_in_vain(self, names: Names) -> AsyncIterator[str]:
+        """Yield the names in the directory that have no index."""
+        start = 0
+        while page := (await self._wire.ask(("ZRANGE", names.directory, start, start + _STEP - 1)))[0]:
+            sizes = await self._wire.ask(*(("ZCARD", names.index(name.decode())) for name in page))
+            for name, size in zip(page, sizes, strict=True):
+                if not size:
+                    yield name.decode()
+            start += _STEP
 
     async def _keys(self, prefix: str, only: Sequence[str] | None) -> AsyncIterator[list[bytes]]:
         if only is not None:
@@ -72,6 +112,6 @@ class RedisDump:
 
 def _parse_row(key: str, row: bytes) -> StoredRow:
     try:
-        return StoredRow(key, unpack_fields(row), unpack_places(row))
+        return StoredRow(key, unpack_fields(row, key), unpack_places(row))
     except Corrupt:
         return StoredRow(key, {}, {})  # the comparison names it

@@ -3,8 +3,9 @@
 1. A row is one string. Each field is a line: its name, a tab and its JSON text; a frequent name is one letter. Texts
    are not compressed, so that Redis can filter by them, and an operator can search its files for erased data.
 2. After an empty line come the row's places in indexes, compressed. Only projectors and audits read them.
-3. A member of an index is the score (8 bytes, big-endian, offset by 2^63) and the row's key, of which a final UUID
-   takes 16 bytes. Redis sorts members by their bytes, so 64-bit scores are exact, and ties are ordered by key.
+3. A member of an index is the score (8 bytes, big-endian, offset by 2^63) and the row's key. Of most keys, the index's
+   name tells all but the id, which takes 16 bytes. Redis sorts members by their bytes, so 64-bit scores are exact, and
+   ties are ordered by key.
 
 A change to any of this needs a new `views.VERSION`.
 """
@@ -14,6 +15,7 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
 
 from mnemolog.domain.integrity import canonical_json
@@ -24,10 +26,12 @@ Places = dict[str, tuple[str, int]]
 
 _FREQUENT = (
     "id", "agent", "invoker", "group", "role", "content", "metadata", "created", "updated", "number", "ordinal",
-    "text_version", "sequence", "body", "type", "emitter",
+    "text_version", "sequence", "body", "type", "emitter", "source",
 )  # fmt: skip
 _LETTERS = {name: bytes([ord("a") + nth]) for nth, name in enumerate(_FREQUENT)}
 _NAMES = {letter: name for name, letter in _LETTERS.items()}
+_OWN_ID = b"\n@\t0"
+"""Stands for a first field `id` that only repeats the end of the key."""
 _END = b"\n\n"
 _WINDOW = -10
 """Deflate without a header, looking back 1 KiB."""
@@ -40,14 +44,16 @@ _DICTIONARY = (
 _ZERO = 1 << 63
 _SCORE = 8
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_KINDS = {"messages": "message", "memories": "memory", "changed": "memory", "conversations": "group"}
+_INDEX = re.compile(rf'\["({"|".join(_KINDS)})","([^"\\]*)"')
 _BINARY = b"\xff"
 """Comes before the bytes of a UUID; it does not occur in UTF-8."""
 
 LUA = r"""
-local function key_of(member)
-  if #member < 25 or string.byte(member, -17) ~= 255 then return string.sub(member, 9) end
+local function key_of(member, stem)
+  if string.byte(member, 9) ~= 255 then return string.sub(member, 9) end
   local uuid = '%02x%02x%02x%02x-%02x%02x-%02x%02x-%02x%02x-%02x%02x%02x%02x%02x%02x'
-  return string.sub(member, 9, -18) .. string.format(uuid, string.byte(member, -16, -1))
+  return stem .. string.format(uuid, string.byte(member, -16, -1))
 end
 local function end_of_fields(row)
   return string.find(row, '\n\n', 1, true) or 0
@@ -66,15 +72,19 @@ def pack_name(name: str) -> bytes:
     return _LETTERS.get(name) or canonical_json.plain(name)
 
 
-def pack_row(fields: Mapping[str, Any], places: Places) -> bytes:
+def pack_row(key: str, fields: Mapping[str, Any], places: Places) -> bytes:
     """Return a row as it is stored. Raises ValueError or TypeError for values that are not JSON."""
     lines = b"".join([b"\n%b\t%b" % (pack_name(name), _pack_value(value)) for name, value in fields.items()])
+    if lines.startswith(repeated := _id_line(key)):
+        lines = _OWN_ID + lines.removeprefix(repeated)
     deflate = zlib.compressobj(wbits=_WINDOW, memLevel=2, zdict=_DICTIONARY)
     return lines + _END + deflate.compress(canonical_json.plain(places)) + deflate.flush()
 
 
-def unpack_fields(row: bytes) -> dict[str, Any]:
+def unpack_fields(row: bytes, key: str) -> dict[str, Any]:
     """Return the fields of a stored row. Raises Corrupt."""
+    if row.startswith(_OWN_ID):
+        row = _id_line(key) + row.removeprefix(_OWN_ID)
     try:
         parts = row[: row.index(_END)].replace(b"\t", b"\n").split(b"\n")
         names = [_NAMES.get(name) or canonical_json.reread(name) for name in parts[1::2]]
@@ -92,27 +102,35 @@ def unpack_places(row: bytes) -> Places:
         raise _unreadable() from None
 
 
-def pack_key(key: str) -> bytes:
-    """Return a row's key as members contain it."""
-    if _UUID.fullmatch(key[-36:]):
-        return key[:-36].encode() + _BINARY + bytes.fromhex(key[-36:].replace("-", ""))
-    return key.encode()
+@lru_cache(1_024)
+def stem_of(index: str) -> str:
+    """Return what the keys in an index are expected to have before their ids. A wrong guess only costs memory."""
+    found = _INDEX.match(index)
+    return f"{found[2]}/{_KINDS[found[1]]}/" if found else ""
 
 
-def pack_member(score: int, packed_key: bytes) -> bytes:
+def pack_member(score: int, key: str, stem: str) -> bytes:
     """Return a member of an index. Raises ValueError if the score exceeds 64 bits."""
     if not -_ZERO <= score < _ZERO:
         message = f"a score must fit in 64 bits, {score} does not"
         raise ValueError(message)
-    return (score + _ZERO).to_bytes(_SCORE, "big") + packed_key
+    short = key.startswith(stem) and _UUID.fullmatch(key, len(stem))
+    packed = _BINARY + bytes.fromhex(short[0].replace("-", "")) if short else key.encode()
+    return (score + _ZERO).to_bytes(_SCORE, "big") + packed
 
 
-def unpack_member(member: bytes) -> tuple[int, str]:
+def unpack_member(member: bytes, stem: str) -> tuple[int, str]:
     """Return the score and the key of a member."""
     text, _, binary = member[_SCORE:].partition(_BINARY)
     digits = binary.hex()
-    uuid = f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}" if binary else ""
-    return int.from_bytes(member[:_SCORE], "big") - _ZERO, text.decode() + uuid
+    key = (
+        f"{stem}{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}" if binary else text.decode()
+    )
+    return int.from_bytes(member[:_SCORE], "big") - _ZERO, key
+
+
+def _id_line(key: str) -> bytes:
+    return b'\n%b\t"%b"' % (_LETTERS["id"], key.rpartition("/")[2].encode())
 
 
 def _pack_value(value: Any) -> bytes:

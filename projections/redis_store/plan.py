@@ -19,9 +19,9 @@ from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, R
 from mnemolog.projections.redis_store.client import RedisCommand
 from mnemolog.projections.redis_store.packing import (
     Places,
-    pack_key,
     pack_member,
     pack_row,
+    stem_of,
     unpack_fields,
     unpack_places,
 )
@@ -84,7 +84,7 @@ class Plan:
 
     def __init__(self, ops: Sequence[Op], stored: Mapping[str, bytes | None], start: int) -> None:
         """`stored` has every row that the operations name. Fact offsets below `start` are in their lists already."""
-        self._rows = {key: _load(row) for key, row in stored.items()}
+        self._rows = {key: _load(key, row) for key, row in stored.items()}
         self._appended: dict[str, list[int]] = defaultdict(list)
         for op in ops:
             if isinstance(op, Append):
@@ -94,11 +94,11 @@ class Plan:
         self._leaving: dict[str, list[bytes]] = defaultdict(list)
         self._entering: dict[str, list[bytes]] = defaultdict(list)
         for key, row in self._rows.items():
-            packed, before, after = pack_key(key), set(row.before.values()), set(row.places.values())
+            before, after = set(row.before.values()), set(row.places.values())
             for index, score in before - after:
-                self._leaving[index].append(pack_member(score, packed))
+                self._leaving[index].append(pack_member(score, key, stem_of(index)))
             for index, score in after - before:
-                self._entering[index] += (b"0", pack_member(score, packed))
+                self._entering[index] += (b"0", pack_member(score, key, stem_of(index)))
 
     @property
     def shrinking(self) -> list[str]:
@@ -113,7 +113,7 @@ class Plan:
             if row.fields is None:
                 dropped.append(prefix + key)
             else:
-                written += (prefix + key, pack_row(row.fields, row.places))
+                written += (prefix + key, pack_row(key, row.fields, row.places))
         yield from _split(("UNLINK",), dropped)
         yield from _split(("MSET",), written)
         for index, members in self._leaving.items():
@@ -127,11 +127,11 @@ class Plan:
             yield from _split(("RPUSH", names.offsets(name)), offsets)
 
 
-def _load(stored: bytes | None) -> _Row:
+def _load(key: str, stored: bytes | None) -> _Row:
     if stored is None:
         return _Row(None, {}, {})
     places = unpack_places(stored)
-    return _Row(unpack_fields(stored), dict(places), places)
+    return _Row(unpack_fields(stored, key), dict(places), places)
 
 
 def _fold(row: _Row, op: RowOp) -> None:

@@ -12,7 +12,7 @@ from mnemolog.projections.redis_store.versions import CURRENT
 
 _PRELUDE = f"""
 local at = redis.call('GET', KEYS[1])
-if at and string.sub(at, -{len(CURRENT)}) ~= '{CURRENT}' then return {{at}} end
+if at and not string.find(at, '{CURRENT}', 1, true) then return {{at}} end
 {LUA}"""
 """Views of another release may have other types under the same keys: of them, only the checkpoint is read."""
 
@@ -62,13 +62,13 @@ return {at, first < stop and redis.call('LRANGE', KEYS[2], first, stop - 1) or {
 
 PAGE = _script(r"""
 local whole, bytes, matches = ARGV[2] == 'rows', tonumber(ARGV[3]), tonumber(ARGV[4])
-local members = redis.call('ZRANGE', KEYS[2], unpack(ARGV, 5 + 3 * matches))
+local members = redis.call('ZRANGE', KEYS[2], unpack(ARGV, 6 + 3 * matches))
 local seen, sure, found, lost = 0, 0, {}, 0
 for n, member in ipairs(members) do
-  local row = redis.call('GET', ARGV[1] .. key_of(member))
+  local row = redis.call('GET', ARGV[1] .. key_of(member, ARGV[5]))
   local fits, exact = row, true
   if row then bytes = bytes - #row else lost = lost + 1 end
-  for m = 5, 4 + 3 * matches, 3 do
+  for m = 6, 5 + 3 * matches, 3 do
     local text = fits and field_of(row, ARGV[m])
     if text and ARGV[m + 1] == 'contains' then
       fits = string.find(text, ARGV[m + 2], 1, true) ~= nil
@@ -90,9 +90,8 @@ return {at, #members, seen, seen > 0 and members[seen] or '', sure, found, lost}
 """)
 """One step through an index.
 
-KEYS checkpoint, index; ARGV what keys of rows begin with, `rows` or `count`, bytes to look at, number of matches, their
-fields, hows and JSON texts, then ZRANGE's own arguments -> checkpoint, members in reach, members seen, the last of
-these, how many certainly fit (`count` only), members and rows that fit or, with `count`, may fit: JSON
-escapes may look like text, and only a text without any is told here; and how many members have no row: none, unless
-Redis has evicted some.
+KEYS checkpoint, index; ARGV what keys of rows begin with, `rows` or `count`, bytes to look at, number of matches, the
+index's stem, the matches' fields, hows and JSON texts, then ZRANGE's own arguments -> checkpoint, members in reach,
+members seen, the last of these, how many certainly fit (`count` only), members and rows that may fit (JSON escapes may
+look like text), and how many members have no row: none, unless Redis has evicted some.
 """

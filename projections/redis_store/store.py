@@ -26,7 +26,7 @@ from mnemolog.domain.values.view_ops import Append, Drop, Op
 from mnemolog.projections.redis_store import versions as redis_discard
 from mnemolog.projections.redis_store.client import Client, Link, Moved, Wire
 from mnemolog.projections.redis_store.fitness import Fitness
-from mnemolog.projections.redis_store.packing import pack_key, pack_member, pack_name, unpack_fields, unpack_member
+from mnemolog.projections.redis_store.packing import pack_member, pack_name, stem_of, unpack_fields, unpack_member
 from mnemolog.projections.redis_store.plan import Names, Plan
 from mnemolog.projections.redis_store.scripts import COUNT, NAMES, OFFSETS, PAGE, ROWS
 from mnemolog.projections.redis_store.versions import Following, parse_checkpoint, text_of
@@ -146,7 +146,7 @@ class RedisStore:
             return await self._wire.run(ROWS, [names.checkpoint, *map(names.row, keys)])
 
         _, found = await self._read(partition, ask)
-        return [None if row is None else unpack_fields(row) for row in found]
+        return [None if row is None else unpack_fields(row, key) for key, row in zip(keys, found, strict=True)]
 
     async def page(
         self,
@@ -165,8 +165,7 @@ class RedisStore:
         found: list[tuple[int, str, Row]] = []
         scan = _Scan(self, partition, index, "rows", matches, newest_first=newest_first, after=after)
         while not scan.done and (end is None or len(found) < end):
-            some = await scan.step(cut, None if end is None or matches else end - len(found))
-            found += [(*unpack_member(member), row) for member, row in some]
+            found += await scan.step(cut, None if end is None or matches else end - len(found))
         return found[skip - cut : end]
 
     async def count(self, partition: int, index: str, matches: Sequence[Match] = ()) -> int:
@@ -264,14 +263,15 @@ class _Scan:
         self._store = store
         self._partition = partition
         self._index = index
+        self._stem = stem_of(index)
         self._what = what
         self._matches = matches
         self._reverse = newest_first
-        self._last = None if after is None else pack_member(after[0], pack_key(after[1]))
+        self._last = None if after is None else pack_member(*after, self._stem)
         self.sure = 0
         self.done = False
 
-    async def step(self, skip: int, limit: int | None) -> list[tuple[bytes, Row]]:
+    async def step(self, skip: int, limit: int | None) -> list[tuple[int, str, Row]]:
         """Return the matching rows among the next members: first from rank `skip` on, later after the last member."""
         reach = _STEP if limit is None else min(limit, _STEP)
         skip = min(skip, NO_END)
@@ -288,21 +288,22 @@ class _Scan:
             keys = [names.checkpoint, names.index(self._index)]
             # A condition on metadata needs the parsed JSON, so the rows must be read.
             what = "rows" if any(match.condition for match in self._matches) else self._what
-            budget = (what, _STEP_BYTES, len(self._matches))
+            budget = (what, _STEP_BYTES, len(self._matches), self._stem)
             return await self._store._wire.run(PAGE, keys, names.rows, *budget, *wanted, *way)  # noqa: SLF001
 
         _, (members, seen, last, sure, found, lost) = await self._store._read(self._partition, ask)  # noqa: SLF001
         self._last = last
         self.done = seen == members < reach
         self.sure += sure
-        rows = [(member, unpack_fields(row)) for member, row in zip(found[::2], found[1::2], strict=True)]
         if lost:
             message = (
                 f"rows of partition {self._partition} are missing in Redis, but its indexes have them: did it evict"
                 " keys, or did somebody delete them? mnemolog projections rebuild restores them"
             )
             raise Unavailable(message)
-        return [(member, row) for member, row in rows if fits(row, self._matches)]
+        places = [unpack_member(member, self._stem) for member in found[::2]]
+        entries = [(score, key, unpack_fields(row, key)) for (score, key), row in zip(places, found[1::2], strict=True)]
+        return [entry for entry in entries if fits(entry[2], self._matches)]
 
 
 def _verdict(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint) -> Applied:

@@ -18,7 +18,7 @@ Discarded views (`discard`, `remove`) are refused at once, and deleted by the pr
 1. The checkpoint marks them as discarded, so readers are refused as if the partition had been lost.
 2. The first new batch is written after the last old key is deleted, even if a projector was interrupted in between.
 3. Keys are deleted in transactions that watch the checkpoint, so a late process never deletes new data.
-4. A checkpoint ends with the `VERSION` of the views. Those of an earlier release count as discarded.
+4. A checkpoint names the `VERSION` of the views. Those of an earlier release count as discarded.
 """
 
 from __future__ import annotations
@@ -86,14 +86,14 @@ async def leased(wire: Wire, key: str, name: str, what: str, seconds: float = SE
 
 FIRST = "1"
 _MOVED = "moved "
-CURRENT = f" v{VERSION}"
-"""How the checkpoints of this release end."""
+CURRENT = f" v{VERSION} "
+"""What stands between offset and position in the checkpoints of this release."""
 _STEP = 500
 
 
 def text_of(checkpoint: Checkpoint) -> str:
     """Return a checkpoint as it is stored."""
-    return f"{checkpoint.offset} {checkpoint.position}{'' if checkpoint == DISCARDED else CURRENT}"
+    return f"{checkpoint.offset}{' ' if checkpoint == DISCARDED else CURRENT}{checkpoint.position}"
 
 
 def parse_checkpoint(text: bytes | None) -> Checkpoint | str | None:
@@ -106,14 +106,11 @@ def parse_checkpoint(text: bytes | None) -> Checkpoint | str | None:
     said = text.decode()
     if said.startswith(_MOVED):
         return said.removeprefix(_MOVED)
-    reached, _, version = said.partition(" v")
-    if int(version or 0) > VERSION:
+    offset, *version, position = said.split(" ")
+    if version and int(version[0].removeprefix("v")) > VERSION:
         message = "the views in Redis were made by a later release of mnemolog: update this process"
         raise Unavailable(message)
-    if not said.endswith(CURRENT):
-        return DISCARDED
-    offset, position = reached.split(" ")
-    return Checkpoint(int(offset), Position.parse(position))
+    return Checkpoint(int(offset), Position.parse(position)) if CURRENT in said else DISCARDED
 
 
 def _far(checkpoint: Checkpoint | None) -> int:

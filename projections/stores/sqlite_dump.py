@@ -6,9 +6,12 @@ import sqlite3
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from typing import Any
 
-from mnemolog.domain.ports.audit import StoredIndex, StoredRow
+from mnemolog.domain.ports.audit import StoredRow
 from mnemolog.domain.ports.storage import Checkpoint
+from mnemolog.domain.ports.stored_index import StoredIndex, digest_members
 from mnemolog.domain.values.records import Position
+from mnemolog.domain.values.view_ops import Append
+from mnemolog.projections.stores.sqlite_batch import list_number
 
 _ROWS = "SELECT id, key, fields FROM view_rows"
 _PLACES = (
@@ -64,7 +67,17 @@ class SqliteDump:
             found = _each(self._db, "SELECT id, name, size FROM view_indexes WHERE name = ?", only)
         for identifier, name, size in found:
             members = self._db.execute(_MEMBERS, (identifier,))
-            yield StoredIndex(name, members.fetchall(), size)
+            yield StoredIndex(name, digest_members(members), size)
+
+    async def find_unlisted(self, partition: int, expected: Sequence[Append]) -> Sequence[str]:
+        """Return the names of the lists that lack some of these fact offsets."""
+        del partition
+        sql = 'SELECT "offset" FROM view_offsets WHERE list = ? AND "offset" BETWEEN ? AND ?'
+        return [
+            name
+            for name, offsets in expected
+            if set(offsets) - {at for (at,) in self._db.execute(sql, (list_number(name), offsets[0], offsets[-1]))}
+        ]
 
 
 def _places(found: Iterable[tuple[int, str, str | None, int]]) -> dict[str, tuple[str, int]]:

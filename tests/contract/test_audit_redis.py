@@ -44,15 +44,21 @@ async def differences(told: Told, dump: RedisDump) -> Differences:
 async def changed(ask: Any, corner: Corner, dice: random.Random) -> tuple[str, bytes, bytes]:
     """Change one thing; return what was done, to which key, and what that held before."""
     (keys,) = await ask(("KEYS", f"{corner.app}:*"))
-    key = dice.choice(sorted(key for key in keys if b":r:" in key or b":i:" in key))
+    key = dice.choice(sorted(key for key in keys if not key.endswith(b":at")))
     (before,) = await ask(("DUMP", key))
     how = dice.choice(["drop", "edit", "edit", "add"])
     if how == "drop":
         await ask(("UNLINK", key))
+    elif b":o:" in key:
+        await ask(("RPOP", key))
     elif b":r:" in key:
         (row,) = await ask(("GET", key))
-        fields = unpack_fields(row)
-        edits = [forged(row, **{dice.choice(sorted(fields)): "edited"}), pack_row(fields, {"f": ("i", 1)}), b"noise"]
+        fields = unpack_fields(row, "key")
+        edits = [
+            forged(row, **{dice.choice(sorted(fields)): "edited"}),
+            pack_row("key", fields, {"f": ("i", 1)}),
+            b"noise",
+        ]
         await ask(("SET", key, forged(row, more=1) if how == "add" else dice.choice(edits)))
     else:
         (members,) = await ask(("ZRANGE", key, 0, -1))

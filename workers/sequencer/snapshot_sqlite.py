@@ -59,7 +59,7 @@ CREATE TABLE IF NOT EXISTS state_meta (name TEXT PRIMARY KEY, value BLOB) WITHOU
 CREATE TABLE IF NOT EXISTS state_slots (slot INTEGER PRIMARY KEY, ordinal INTEGER, last INTEGER);
 CREATE TABLE IF NOT EXISTS state_streams (id INTEGER PRIMARY KEY, name TEXT UNIQUE, row BLOB);
 CREATE TABLE IF NOT EXISTS state_keys (mark BLOB PRIMARY KEY, value TEXT) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS state_groups (message TEXT PRIMARY KEY, stream TEXT) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS state_groups (message TEXT PRIMARY KEY, stream) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS state_tokens (stream INTEGER, sequence INTEGER, at INTEGER, tokens INTEGER, live INTEGER,
     PRIMARY KEY (stream, sequence)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS state_window (slot INTEGER, ordinal INTEGER, command TEXT, row BLOB,
@@ -68,7 +68,7 @@ CREATE UNIQUE INDEX IF NOT EXISTS state_window_command ON state_window (slot, co
 CREATE TABLE IF NOT EXISTS state_written (stream INTEGER, version INTEGER, subject TEXT, ordinal INTEGER, link BLOB,
     command TEXT, nth INTEGER, time INTEGER, PRIMARY KEY (stream, version)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS state_erasing (stream TEXT PRIMARY KEY) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS state_owned (owner BLOB, ordinal INTEGER, stream TEXT, subject TEXT,
+CREATE TABLE IF NOT EXISTS state_owned (owner BLOB, ordinal INTEGER, stream, subject TEXT,
     PRIMARY KEY (owner, ordinal)) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS state_written_subject ON state_written (stream, subject);
 """
@@ -93,6 +93,8 @@ _SAVE_AGAIN = 5.0
 _Asked = TypeVar("_Asked")
 _telling = partial(telling, "the sequencer's snapshot")
 _STREAM = "(SELECT id FROM state_streams WHERE name = ?)"
+_NUMBER_OR_NAME = "coalesce((SELECT id FROM state_streams WHERE name = ?{0}), ?{0})"
+"""A stream in a row for each message: its number is much shorter."""
 _WRITTEN = "SELECT version, subject, ordinal, link, command, nth, time FROM state_written"
 
 
@@ -173,7 +175,9 @@ class SqliteSnapshot:
         keys = (((mark,), None if value is None else (value,)) for mark, value in changed.keys.items())
         _replace(self._db, "state_keys VALUES (?, ?)", "state_keys WHERE mark = ?", keys)
         groups = (((message,), None if stream is None else (stream,)) for message, stream in changed.groups.items())
-        _replace(self._db, "state_groups VALUES (?, ?)", "state_groups WHERE message = ?", groups)
+        _replace(
+            self._db, f"state_groups VALUES (?1, {_NUMBER_OR_NAME.format(2)})", "state_groups WHERE message = ?", groups
+        )
         _replace(
             self._db,
             "state_tokens VALUES (?, ?, ?, ?, ?)",
@@ -198,7 +202,12 @@ class SqliteSnapshot:
         waits = (((name,), () if waiting else None) for name, waiting in changed.erasing.items())
         _replace(self._db, "state_erasing VALUES (?)", "state_erasing WHERE stream = ?", waits)
         owned = ((at, row and row[1:]) for at, row in changed.owned.items())
-        _replace(self._db, "state_owned VALUES (?, ?, ?, ?)", "state_owned WHERE owner = ? AND ordinal = ?", owned)
+        _replace(
+            self._db,
+            f"state_owned VALUES (?1, ?2, {_NUMBER_OR_NAME.format(3)}, ?4)",
+            "state_owned WHERE owner = ? AND ordinal = ?",
+            owned,
+        )
         for slot, newest in dict(sorted((at[0], row.ordinal) for at, row in changed.acceptances.items())).items():
             self._prune(slot, newest)
 
@@ -245,7 +254,8 @@ class SqliteSnapshot:
 
     def group_of(self, message: str) -> str | None:
         """Return the stream of the message group that has a message, or None."""
-        value: str | None = self._one("SELECT stream FROM state_groups WHERE message = ?", message)
+        sql = "SELECT coalesce(name, stream) FROM state_groups LEFT JOIN state_streams ON id = stream WHERE message = ?"
+        value: str | None = self._one(sql, message)
         return value
 
     def token(self, stream: str, sequence: int) -> EventToken | None:
@@ -310,7 +320,8 @@ class SqliteSnapshot:
     def owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:
         """Return the first things of an owner after ordinal `above`."""
         sql = (
-            "SELECT ordinal, stream, subject FROM state_owned WHERE owner = ? AND ordinal > ? ORDER BY ordinal LIMIT ?"
+            "SELECT ordinal, coalesce(name, stream), subject FROM state_owned LEFT JOIN state_streams ON id = stream"
+            " WHERE owner = ? AND ordinal > ? ORDER BY ordinal LIMIT ?"
         )
         return [Owned(*row) for row in self._rows(sql, owner, above, limit)]
 

@@ -163,7 +163,7 @@ async def replayed(
     erased: set[str] = set()
     hiding = Hiding(log)
     while True:
-        replay = _Replay(about, moment, Folded(project), erased)
+        replay = _Replay(about, moment, Folded(project, dict), erased)
         for partition in where:
             async for page in pages(hiding, partition, told=told):
                 for record in page:

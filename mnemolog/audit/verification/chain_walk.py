@@ -7,7 +7,7 @@
 4. A null record must name a fact that an `Erased` has erased.
 5. For each slot, a Merkle tree over its links gives the roots that signed heads are compared with.
 
-The check needs one pass, a page at a time. Memory holds the head of each stream, and links only around gaps that are
+The check needs one pass, a page at a time. Memory holds the keys of erased facts, and the links behind gaps that are
 not yet explained.
 """
 
@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from operator import itemgetter
 
 from mnemolog.audit.log_reader import Differences, Facts, explained
+from mnemolog.audit.verification.spilling import SpillingDict
 from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json, hash_chain
@@ -77,7 +78,7 @@ class Walk:
         self._partitions = partitions
         self._found = found
         self._heads = {slot: set(sizes) for slot, sizes in (heads or {}).items() if slot % partitions == partition}
-        self._streams: dict[str, _Stream] = {}
+        self._streams = SpillingDict[_Stream]()
         self._slots: dict[int, _Slot] = {}
         self._source = (0, -1)
         self._nulls: set[str] = set()
@@ -183,9 +184,7 @@ class Walk:
             self._source = source
             if (position := Position(source[0], source[1] + 1)) > self.position:
                 self.position, self.last = position, command
-        stream = self._streams.get(name)
-        if stream is None:
-            stream = self._streams[name] = _Stream(hash_chain.start(name))
+        stream = self._streams[name] = self._streams.get(name) or _Stream(hash_chain.start(name))
         walked = self._slots.get(slot)
         if walked is None:
             walked = self._slots[slot] = _Slot()

@@ -12,6 +12,7 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -124,8 +125,8 @@ class _Ahead:
         """The hash of the rules that the next fact names, or None after the last fact."""
         return self.page[self.at].headers["rules"] if self.at < len(self.page) else None
 
-    async def below(self, limit: Position | None) -> list[FactRecord]:
-        """Return the next facts whose source is before `limit`, or all remaining ones if it is None."""
+    async def below(self, limit: Position | None, most: float = math.inf) -> list[FactRecord]:
+        """Return the next facts whose source is before `limit`, if that is given; no further page after `most`."""
         found: list[FactRecord] = []
         while True:
             page, sources, at = self.page, self.sources, self.at
@@ -133,7 +134,7 @@ class _Ahead:
                 at += 1
             found += page[self.at : at]
             self.at = at
-            if at < len(page):
+            if at < len(page) or len(found) >= most:
                 return found
             try:
                 following = await anext(self.pages)
@@ -180,6 +181,8 @@ class Derive:
                 f"facts come from commands up to offset {decided.offset}, but the command log ends at {following}"
             )
         at, oldest = first, Position(decided.epoch, first)
+        while expired := await facts.below(oldest, _PAGE):
+            self._unexplained(expired, oldest)
         while at < decided.offset:
             commands = await log.commands(share.partition, at, _PAGE)
             mine = [command for command in commands if share.has(command.key) and command.offset < decided.offset]

@@ -1,6 +1,6 @@
 """A few streams at a time, compared with their rows: what a running server can do beside its work.
 
-`audit verify` reads all of a log, and keeps all that it has read in memory. Here the same walk, fold and comparison are
+`audit verify` reads all of a log. Here the same walk, fold and comparison are
 made of whole streams. So altered, missing and doubled facts of a stream are found, and every row that is not what its
 facts say. What needs the whole log is not: that a stream is gone altogether, that a command gives other facts, heads.
 """
@@ -27,7 +27,7 @@ class SomeStreams:
         """What differs in a row, by its key."""
         self._partition = partition
         self._walk = Walk(partition, partitions, self.of_log)
-        self._folded = Folded(project)
+        self._folded = Folded(project, dict)
 
     @property
     def offset(self) -> int:

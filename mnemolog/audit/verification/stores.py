@@ -1,7 +1,7 @@
 """Compare the stored views and vectors with a fold of the log.
 
-Of the views, every row, its places and every index are compared. The fold here is a second, simple implementation that
-uses no store: code must not check itself.
+Of the views, every row, its places, every index and the lists of offsets are compared. The fold here is a second,
+simple implementation that uses no store: code must not check itself.
 
 Each readable memory must have exactly one vector, made from its newest text. An index may lag, and others write at the
 same time. So changes after the checkpoint of the index, or after the fold, do not count as differences.
@@ -11,17 +11,19 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from mnemolog.audit.log_reader import Differences, Facts, pages
+from mnemolog.audit.verification.spilling import SpillingDict
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.audit import StoredIndex, StoredPoint, StoredRow, StoredVectors, StoredViews
+from mnemolog.domain.ports.audit import StoredPoint, StoredRow, StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.ports.stored_index import StoredIndex, digest_members
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.fact_lists import locate
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
@@ -35,42 +37,32 @@ Project = Callable[[Fact], Sequence[Op]]
 class Folded:
     """The rows and places of one partition, folded from the log."""
 
-    def __init__(self, project: Project) -> None:
-        """`project` returns the changes that a fact makes to the views."""
+    def __init__(self, project: Project, mapping: Callable[[], MutableMapping[str, Any]] = SpillingDict) -> None:
+        """`project` returns the changes that a fact makes to the views; `mapping` makes what they are kept in."""
         self._project = project
-        self.rows: dict[str, dict[str, Any]] = {}
-        self.places: dict[str, dict[str, tuple[str, int]]] = {}
-        self.dropped: dict[str, int] = {}
+        self.rows: MutableMapping[str, dict[str, Any]] = mapping()
+        self.places: MutableMapping[str, dict[str, tuple[str, int]]] = mapping()
+        self.dropped: MutableMapping[str, int] = mapping()
         """By key of a dropped row, the offset of the fact that dropped it."""
         self.offset = 0
 
     def take(self, fact: Fact) -> None:
         """Fold one fact."""
-        rows, all_places = self.rows, self.places
+        rows, places = self.rows, self.places
         for op in self._project(fact):
             match op:
                 case Put(key, fields):
-                    if key in rows:
-                        rows[key].update(fields)
-                    else:
-                        rows[key] = dict(fields)
+                    rows[key] = {**rows.get(key, {}), **fields}
                     self.dropped.pop(key, None)
                 case Rank(key, family, index, score):
-                    if key not in rows:
-                        rows[key] = {}
-                    if key in all_places:
-                        all_places[key][family] = (index, score)
-                    else:
-                        all_places[key] = {family: (index, score)}
-                case Rescore(key, family, score):
-                    places = all_places.get(key, {})
-                    if family in places:
-                        places[family] = (places[family][0], score)
-                case Move(key):
-                    places = all_places.get(key, {})
-                    places.update({family: (op.rename(index), score) for family, (index, score) in places.items()})
-                case Unrank(key, family):
-                    self.places.get(key, {}).pop(family, None)
+                    rows.setdefault(key, {})
+                    places[key] = places.get(key, {}) | {family: (index, score)}
+                case Rescore(key, family, score) if family in places.get(key, ()):
+                    places[key] |= {family: (places[key][family][0], score)}
+                case Move(key) if key in places:
+                    places[key] = {family: (op.rename(index), score) for family, (index, score) in places[key].items()}
+                case Unrank(key, family) if key in places:
+                    places[key] = {other: place for other, place in places[key].items() if other != family}
                 case Drop(key):
                     self.rows.pop(key, None)
                     self.places.pop(key, None)
@@ -83,13 +75,14 @@ class Folded:
                 self.take(decode_fact(record, linked=False))
             self.offset = record.offset + 1
 
-    def indexes(self) -> dict[str, list[tuple[int, str]]]:
-        """Return every index with its members in order."""
-        found: dict[str, list[tuple[int, str]]] = defaultdict(list)
+    def indexes(self) -> MutableMapping[str, tuple[int, int]]:
+        """Return every index with the digest and the number of its members."""
+        found = SpillingDict[tuple[int, int]]()
         for key, places in self.places.items():
             for index, score in places.values():
-                found[index].append((score, key))
-        return {name: sorted(members) for name, members in found.items()}
+                digest, size = found.get(index, (0, 0))
+                found[index] = digest + digest_members([(score, key)]), size + 1
+        return found
 
 
 async def compare(log: Facts, views: StoredViews, folded: Folded, partition: int, found: Differences) -> int:
@@ -124,6 +117,9 @@ async def compare(log: Facts, views: StoredViews, folded: Folded, partition: int
             break
     for text in [*wrong_rows.values(), *wrong_indexes.values()]:
         found.wrong(text)
+    async for page in pages(log, partition, below=at.offset):
+        for name in await views.find_unlisted(partition, locate(page)):
+            found.wrong(f"partition {partition}: the list {name} lacks facts below offset {page[-1].offset + 1}")
     return len(folded.rows)
 
 
@@ -141,16 +137,17 @@ async def row_differences(
 ) -> dict[str, str]:
     """Return the differences of these rows, or of all, as sentences by key of the row."""
     wrong: dict[str, str] = {}
-    missing = set(folded.rows if rows is None else rows) & folded.rows.keys()
+    seen = SpillingDict[None]()
     if rows is None or rows:
         compared = 0
         async for row in views.rows(partition, rows):
             compared += 1
             if compared % _AT_ONCE == 0:
                 await asyncio.sleep(0)
-            missing.discard(row.key)
+            seen[row.key] = None
             if text := _of_row(row, folded):
                 wrong[row.key] = text
+    missing = (key for key in (folded.rows if rows is None else rows) if key not in seen and key in folded.rows)
     return wrong | {key: f"row {key} is missing" for key in missing}
 
 
@@ -161,12 +158,13 @@ async def _differences(
     wrong_rows = await row_differences(views, folded, partition, rows)
     wrong_indexes: dict[str, str] = {}
     wanted = folded.indexes()
-    left = set(wanted if indexes is None else indexes) & wanted.keys()
+    seen = SpillingDict[None]()
     if indexes is None or indexes:
         async for index in views.indexes(partition, indexes):
-            left.discard(index.name)
-            if text := _of_index(index, wanted.get(index.name, [])):
+            seen[index.name] = None
+            if text := _of_index(index, *wanted.get(index.name, (0, 0))):
                 wrong_indexes[index.name] = text
+    left = (name for name in (wanted if indexes is None else indexes) if name not in seen and name in wanted)
     wrong_indexes |= {name: f"index {name} is missing" for name in left}
     return wrong_rows, wrong_indexes
 
@@ -191,11 +189,13 @@ def _same(one: Mapping[str, Any], other: Mapping[str, Any], name: str) -> bool:
     )
 
 
-def _of_index(index: StoredIndex, wanted: Sequence[tuple[int, str]]) -> str:
-    if sorted(index.members) != list(wanted):
+def _of_index(index: StoredIndex, digest: int, size: int) -> str:
+    if index.digest != digest:
         return f"index {index.name} does not have the members that the log gives it"
-    if index.size != len(wanted):
-        return f"index {index.name} gives its size as {index.size}, but has {len(wanted)} rows according to the log"
+    if index.size != size:
+        return f"index {index.name} gives its size as {index.size}, but has {size} rows according to the log"
+    if index.listed != bool(size):
+        return f"the list of indexes is wrong about {index.name}"
     return ""
 
 
@@ -228,14 +228,19 @@ class Memories:
 
 def memories(folded: Folded) -> Memories:
     """Return the memories in a fold."""
-    wanted = {}
-    for key, row in folded.rows.items():
-        if "text_version" in row and "changed" in folded.places.get(key, ()):
+    wanted, gone = SpillingDict[ExpectedVector](), SpillingDict[int]()
+    for key in folded.rows:
+        if (
+            "/memory/" in key
+            and "text_version" in (row := folded.rows[key])
+            and "changed" in folded.places.get(key, ())
+        ):
             scope = Scope(key.rpartition("/memory/")[0], row["agent"], row["invoker"])
             wanted[row["id"]] = ExpectedVector(
                 row["text_version"], scope, row["content"], folded.places[key]["changed"][1]
             )
-    return Memories(wanted, {key.rpartition("/")[2]: offset for key, offset in folded.dropped.items()}, folded.offset)
+    gone.update((own_id(key), offset) for key, offset in folded.dropped.items())
+    return Memories(wanted, gone, folded.offset)
 
 
 async def compare_vectors(
@@ -250,8 +255,10 @@ async def compare_vectors(
     With `embed`, each text is embedded again, and its vector must be equal except for rounding.
     """
     at = {partition: await vectors.checkpoint(partition) or 0 for partition in memories}
-    wanted = {i: (partition, one) for partition, known in memories.items() for i, one in known.wanted.items()}
-    late = {i for partition, known in memories.items() for i, offset in known.gone.items() if offset >= at[partition]}
+    wanted, late = SpillingDict[tuple[int, ExpectedVector]](), SpillingDict[None]()
+    for partition, known in memories.items():
+        wanted.update((identifier, (partition, one)) for identifier, one in known.wanted.items())
+        late.update((identifier, None) for identifier, offset in known.gone.items() if offset >= at[partition])
     compared, wrong = 0, dict[str, str]()
     batch: list[tuple[StoredPoint, str]] = []
     async for point in vectors.points():
@@ -269,7 +276,7 @@ async def compare_vectors(
             batch = []
     if embed is not None and batch:
         wrong |= _again(batch, embed)
-    for identifier, (partition, memory) in sorted(wanted.items()):
+    for identifier, (partition, memory) in wanted.items():
         if memory.offset < at[partition]:
             wrong[identifier] = f"memory {identifier} has no vector"
     for partition, known in memories.items() if wrong else ():

@@ -29,10 +29,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from mnemolog.audit.log_reader import Differences, Facts
+from mnemolog.audit.log_reader import Differences, Facts, pages
 from mnemolog.audit.verification.partition import Apart, Check, SlotHead, Verified, derived, verified, walked
 from mnemolog.audit.verification.rederivation import Derived, Share, Walked, candidates, shares
-from mnemolog.audit.verification.stores import Folded, Memories, compare_vectors, fold_to, memories
+from mnemolog.audit.verification.stores import Folded, Memories, compare_vectors, memories
 from mnemolog.domain.ports.audit import OnProgress, StoredViews
 from mnemolog.domain.text_files import text_of
 from mnemolog.domain.values.errors import Corrupt, Malformed, Unavailable
@@ -92,18 +92,20 @@ async def verify(settings: Settings, options: argparse.Namespace) -> int:
     left = [partition for partition in range(partitions) if partition not in results]
     known: dict[int, Memories] = {}
 
-    def done(result: Verified, mine: Memories) -> None:
-        results[result.partition], known[result.partition] = result, mine
+    def done(result: Verified) -> None:
+        results[result.partition] = result
         _keep(options.resume, task, results)
 
     with Bar() as bar:
         if jobs > 1 and len(left) > 1:
             with pool.processes(min(jobs, len(left)), bar.tell) as several:
                 async for one in several.run(_whole, [(settings, partition, heads) for partition in left]):
-                    done(*one)
+                    done(one)
         else:
             for partition in left:
-                done(*await _one(settings, partition, heads, bar.tell, jobs))
+                result, folded = await _one(settings, partition, heads, bar.tell, jobs)
+                known[partition] = memories(folded)
+                done(result)
         found = Differences()
         for partition in sorted(results):
             found.add(results[partition].found)
@@ -148,13 +150,12 @@ def _heads(signed: _Signed) -> Sequence[SlotHead]:
 
 async def _one(
     settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress, jobs: int = 1
-) -> tuple[Verified, Memories]:
+) -> tuple[Verified, Folded]:
     async with audited(settings) as here, deployment(settings).views() as views:
         large = jobs > 1 and await here.log.end(partition) >= pool.SHARED_FROM
         with shared(settings, here.partitions, jobs, told) if large else nullcontext() as apart:
             check = replace(_check(settings, here.partitions, told), views=views, heads=heads, apart=apart)
-            result, folded = await verified(here.log, partition, check)
-            return result, memories(folded)
+            return await verified(here.log, partition, check)
 
 
 def _check(settings: Settings, partitions: int, told: OnProgress) -> Check:
@@ -163,8 +164,8 @@ def _check(settings: Settings, partitions: int, told: OnProgress) -> Check:
 
 
 def _state(rules: Rules) -> State:
-    """Return an empty state in memory, with the same indexes as a snapshot."""
-    return State(SqliteSnapshot(sqlite3.connect(":memory:", isolation_level=None), rules))
+    """Return an empty state in a temporary database, with the same indexes as a snapshot."""
+    return State(SqliteSnapshot(sqlite3.connect("", isolation_level=None), rules))
 
 
 # ---- side by side ----------------------------------------------------------------------------------------------------
@@ -213,10 +214,8 @@ def _derive(settings: Settings, share: Share, to: Walked, told: OnProgress) -> t
     return asyncio.run(derive())
 
 
-def _whole(
-    settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress
-) -> tuple[Verified, Memories]:
-    return asyncio.run(_one(settings, partition, heads, told))
+def _whole(settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress) -> Verified:
+    return asyncio.run(_one(settings, partition, heads, told))[0]
 
 
 # ---- vectors ---------------------------------------------------------------------------------------------------------
@@ -248,10 +247,13 @@ async def _vectors(
 
 
 async def _folded_again(log: Facts, views: StoredViews, partition: int) -> Memories:
-    """Build the state of a partition again that was verified before the interruption."""
+    """Fold the memories of a partition that was verified in another process, or before an interruption."""
     folded = Folded(project)
     at = await views.checkpoint(partition)
-    await fold_to(log, folded, partition, at.offset if at else 0)
+    end = at.offset if at else 0
+    async for page in pages(log, partition, below=end):
+        folded.take_records([record for record in page if "/memory/" in record.key])
+    folded.offset = end
     return memories(folded)
 
 
