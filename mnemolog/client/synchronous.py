@@ -65,6 +65,8 @@ class Memory:
         metadata: Mapping[str, Any] | None = None,
         expected: int | None = None,
         created: str | date | None = None,
+        expires: str | date | None = None,
+        conversation: Name | None = None,
         idempotency_key: str | None = None,
     ) -> Entry:
         """Add a memory about a user and return it. Searches find it from now on.
@@ -73,7 +75,8 @@ class Memory:
 
         With a `key` of your own, it replaces an earlier memory with that key. With `expected`, the version that you
         have read (0 for none), it does so only if it has not changed since. `created` is an ISO-8601 time, if the fact
-        is older than the memory. For a day, a call with the same `idempotency_key` adds nothing.
+        is older than the memory. For a day, a call with the same `idempotency_key` adds nothing. At `expires` the
+        memory retires by itself. An undo of the `conversation` with this name covers the write.
         Raises Conflict, Invalid.
         """
         return self.send(
@@ -85,6 +88,8 @@ class Memory:
                 key=key,
                 expected=expected,
                 created=created,
+                expires=expires,
+                conversation=conversation,
                 idempotency_key=idempotency_key,
             )
         )
@@ -138,11 +143,12 @@ class Memory:
         agent: Name | None = None,
         key: Name | None = None,
         where: Mapping[str, Any] | None = None,
+        retired: bool = False,
         limit: int = 50,
         after: str | None = None,
     ) -> Page[Entry]:
-        """Return a page of memories, oldest first. For the next page, pass its `next` as `after`."""
-        request = partial(requests.page, where, user=user, agent=agent, key=key)
+        """Return a page of current or `retired` memories, oldest first. Pass its `next` as `after` for the next."""
+        request = partial(requests.page, where, user=user, agent=agent, key=key, retired=retired or None)
         page = self.send(request(limit=limit, after=after))
         while page.next is not None and len(page) < limit:  # an answer is also limited by its bytes
             more = self.send(request(limit=limit - len(page), after=page.next))
@@ -160,8 +166,16 @@ class Memory:
         """Replace a memory's text, its metadata or both, and return it. Raises Conflict, NotFound."""
         return self.send(requests.update(id, text, metadata, expected))
 
+    def retire(self, id: Name, *, expected: int | None = None) -> Entry:  # noqa: A002
+        """Take a memory out of lists and searches; it is erased after the grace. Raises Conflict, NotFound."""
+        return self.send(requests.retire(id, expected))
+
+    def restore(self, id: Name) -> Entry:  # noqa: A002
+        """Bring a retired memory back. Raises NotFound, or Conflict if another memory has its key now."""
+        return self.send(requests.restore(id))
+
     def delete(self, id: Name) -> None:  # noqa: A002
-        """Erase a memory with its history. Raises NotFound."""
+        """Erase a memory with its history, and those that it has replaced. Raises NotFound."""
         self.send(requests.delete(id))
 
     def history(self, id: Name) -> builtins.list[Version]:  # noqa: A002
@@ -276,9 +290,9 @@ class Conversation:
         return self._all(partial(requests.messages_after, self.name, self._whose))
 
     def delete(self) -> None:
-        """Erase the conversation. Raises NotFound if there is none."""
+        """Erase the conversation and what was learned from it. Raises NotFound if there is none."""
         self._send(requests.end(self.name, self._whose))
 
     def delete_message(self, id: Name) -> None:  # noqa: A002
-        """Erase one message by its id. Raises NotFound."""
+        """Erase one message by its id, and what was learned with it. Raises NotFound."""
         self._send(requests.delete_message(id))
