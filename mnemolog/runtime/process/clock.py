@@ -22,11 +22,13 @@ EARLIEST = 1_761_955_200 * SECOND
 """2025-11-01. A clock before this date has lost its battery."""
 _AGAIN = 60 * SECOND
 _log = logging.getLogger(__name__)
-_RUNS_ON: Any = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_RUNS_ON: Any = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 """A clock that cannot be set, and that includes the time while the machine is suspended."""
 
 
 def _running() -> int:
+    if _RUNS_ON is None:  # Windows, where the usual one is such a clock
+        return time.monotonic_ns() // 1_000
     return time.clock_gettime_ns(_RUNS_ON) // 1_000
 
 
