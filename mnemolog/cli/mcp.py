@@ -25,6 +25,7 @@ def add_mcp(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog mcp`."""
     parser.add_argument("--user", help="whose memory it is (default: the token's user; `local` in a data folder)")
     parser.add_argument("--agent", default=_AGENT, help=f"the agent that keeps the memory (default {_AGENT})")
+    parser.add_argument("--retire", action="store_true", help="retire what the model deletes, so it can be restored")
     add_connection_options(parser, json=False)
     parser.set_defaults(run=run)
 
@@ -46,7 +47,7 @@ async def _serve(settings: Settings, options: argparse.Namespace) -> None:
     arguments = read_client_arguments(settings, options)
     async with AsyncMemory(**arguments) if url else aclosing(_LazyMemory(arguments)) as memory:
         connection = Connection(memory, user, options.agent)
-        await server(lambda _: connection).run_stdio_async()
+        await server(lambda _: connection, retire=options.retire).run_stdio_async()
 
 
 class _LazyMemory:

@@ -92,10 +92,10 @@ async def iter_entries(
         after, limit = page.next, min(8 * limit, 1_000)
 
 
-async def remove_entry(memory: AsyncMemory, entry: Entry) -> None:
-    """Erase a memory, unless somebody else was faster."""
+async def remove_entry(memory: AsyncMemory, entry: Entry, *, retire: bool) -> None:
+    """Erase or retire a memory, unless somebody else was faster."""
     with suppress(NotFound):
-        await memory.delete(entry.id)
+        await (memory.retire(entry.id) if retire else memory.delete(entry.id))
 
 
 async def map_concurrently(call: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:

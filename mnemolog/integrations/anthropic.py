@@ -46,8 +46,9 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         token: str | None = None,
         agent: str = "assistant",
         cache_control: Any = None,
+        retire: bool = False,
     ) -> None:
-        """`user` is whose files these are. `cache_control` is the SDK's.
+        """`user` is whose files these are. With `retire`, deleted ones can be restored. `cache_control` is the SDK's.
 
         `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
@@ -55,7 +56,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         super().__init__(cache_control=cache_control)
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
-        self._user, self._agent = user, agent
+        self._user, self._agent, self._retire = user, agent, retire
         self._seen: dict[str | None, int] = {}
         """By path, a hash of the text that Claude last viewed or wrote."""
 
@@ -233,7 +234,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
 
     async def _remove(self, files: Sequence[Entry]) -> None:
         for file in files:
-            await remove_entry(self._memory, file)
+            await remove_entry(self._memory, file, retire=self._retire)
             self._seen.pop(file.key, None)
 
 
@@ -248,10 +249,11 @@ class MnemologMemoryTool(BetaAbstractMemoryTool):
         token: str | None = None,
         agent: str = "assistant",
         cache_control: Any = None,
+        retire: bool = False,
     ) -> None:
         """See `AsyncMnemologMemoryTool`."""
         super().__init__(cache_control=cache_control)
-        self._tool = AsyncMnemologMemoryTool(memory, user=user, token=token, agent=agent)
+        self._tool = AsyncMnemologMemoryTool(memory, user=user, token=token, agent=agent, retire=retire)
 
     def execute(self, command: Any) -> Any:
         """Run a command from Claude. Raises ToolError with a message for Claude."""

@@ -48,15 +48,16 @@ class MnemologMemoryService(BaseMemoryService):
         *,
         token: str | None = None,
         agent: str | None = None,
+        retire: bool = False,
     ) -> None:
-        """`agent` keeps the memories; its default is the app's name.
+        """`agent` keeps the memories; its default is the app's name. With `retire`, deleted ones can be restored.
 
         `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
         """
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
-        self._agent = agent
+        self._agent, self._retire = agent, retire
 
     async def add_session_to_memory(self, session: Session) -> None:
         """Store the new events of a session. Erase those that a rewind has taken back."""
@@ -124,7 +125,7 @@ class MnemologMemoryService(BaseMemoryService):
     async def delete_memory(self, *, app_name: str, user_id: str, memory_id: str | None = None) -> None:
         """Erase a memory of this user, if there is one with this id."""
         if entry := await self._find(user_id, self._agent or app_name, memory_id):
-            await remove_entry(self._memory, entry)
+            await remove_entry(self._memory, entry, retire=self._retire)
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""

@@ -27,6 +27,7 @@ from mnemolog.integrations._shared import MAX_HITS, find_by_id, find_by_key, rem
 
 _HITS = 10
 _MAX_TOOL_NAME = 64
+_RETIRES = "Remove something from memory, when the user asks to forget it. It can be restored for a while."
 
 
 class MnemologMemoryStore(MemoryStore):
@@ -44,8 +45,9 @@ class MnemologMemoryStore(MemoryStore):
         max_search_results: int | None = None,
         writable: bool = True,
         extraction: Any = None,
+        retire: bool = False,
     ) -> None:
-        """`user` is the person whom the memories are about.
+        """`user` is the person whom the memories are about. With `retire`, what the agent deletes can be restored.
 
         The arguments from `name` to `extraction` are those of Strands' stores.
 
@@ -60,7 +62,7 @@ class MnemologMemoryStore(MemoryStore):
         self.writable, self.extraction = writable, extraction
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
-        self._user, self._agent = user, agent
+        self._user, self._agent, self._retire = user, agent, retire
 
     async def search(self, query: str, options: SearchOptions | None = None) -> list[MemoryEntry]:
         """Search memories, best first. Their metadata contains id and score. Raises Invalid."""
@@ -93,7 +95,7 @@ class MnemologMemoryStore(MemoryStore):
 
     def get_tools(self) -> list[AgentTool]:
         """Return the tool that erases memories, if the agent may write."""
-        decorate = tool(name=_name_tool(self.name))
+        decorate = tool(name=_name_tool(self.name), description=_RETIRES if self._retire else None)
         return [decorate(self._delete)] if self.writable else []
 
     async def close(self) -> None:
@@ -110,8 +112,8 @@ class MnemologMemoryStore(MemoryStore):
         entry = await find_by_id(self._memory, self._user, self._agent, memory_id)
         if entry is None:
             return "There is no memory with this id: search again."
-        await remove_entry(self._memory, entry)
-        return "It is erased."
+        await remove_entry(self._memory, entry, retire=self._retire)
+        return "It is removed." if self._retire else "It is erased."
 
 
 def _name_tool(store: str) -> str:

@@ -56,8 +56,11 @@ async def answer_message(call: Call) -> Response:
         user = call.principal.opens_as or None  # without authentication
     owner = parse_request(_Owner, {"user": user, "agent": parsing.last(query, "agent") or DEFAULT_AGENT})
     user = call.principal.require_user(owner.user)
+    retire = parsing.last(query, "retire")
+    if retire not in {None, "true", "false"}:
+        raise Problem(Reason.INVALID, "retire: must be true or false")
     try:
-        server = await asyncio.to_thread(_server)  # the first call imports much
+        server = await asyncio.to_thread(_server, retire=retire == "true")  # the first call imports much
     except ModuleNotFoundError:
         raise Problem(Failure.AWAY, "this server has no MCP: pip install 'mnemolog[mcp]' there") from None
     from mnemolog.gateway.mcp.tools import Connection
@@ -81,10 +84,10 @@ def _check_origin(call: Call) -> None:
 
 
 @cache
-def _server() -> MCPServer[Any]:
+def _server(*, retire: bool) -> MCPServer[Any]:
     from mnemolog.gateway.mcp import tools
 
-    return tools.server(_find_connection)
+    return tools.server(_find_connection, retire=retire)
 
 
 def _find_connection(context: ToolContext[Any, Request]) -> Connection:
@@ -168,6 +171,7 @@ MCP = (
         parameters=(
             Parameter("user", "whose memory it is; a person's credential means its own user", _TEXT),
             Parameter("agent", f"which agent's (`{DEFAULT_AGENT}`)", _TEXT),
+            Parameter("retire", "whether `delete_memory` retires instead of erasing", {"type": "boolean"}),
         ),
         body={"type": "object"},
         example={"jsonrpc": "2.0", "id": 1, "method": "tools/list"},

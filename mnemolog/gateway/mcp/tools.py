@@ -40,6 +40,7 @@ _INSTRUCTIONS = """\
 This is your memory of the person you work for; it outlives this conversation.
 Search it before you answer what may depend on earlier conversations, preferences or decisions.
 Add what will still matter next time, one fact a memory, and update what has changed instead of adding it again."""
+_RETIRES = "Retire a memory: it is no longer found, but can be restored for a while."
 _READS = ToolAnnotations(read_only_hint=True, destructive_hint=False, idempotent_hint=True, open_world_hint=False)
 _ADDS = ToolAnnotations(read_only_hint=False, destructive_hint=False, idempotent_hint=False, open_world_hint=False)
 _CHANGES = ToolAnnotations(read_only_hint=False, destructive_hint=True, idempotent_hint=True, open_world_hint=False)
@@ -110,8 +111,8 @@ Start = Annotated[int, Field(ge=0, description="Where to go on in a truncated te
 Limit = Annotated[int, Field(ge=1, le=MAX_ITEMS)]
 
 
-def server(find_caller: Callable[[Context[Any, Any]], Connection]) -> MCPServer[Any]:
-    """Return a server with the tools. `find_caller` returns the connected caller."""
+def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bool = False) -> MCPServer[Any]:
+    """Return a server with the tools. `find_caller` returns the connected caller; `retire` is instead of erasing."""
     with _own_logging():
         made: MCPServer[Any] = MCPServer(
             "mnemolog", title="Memory", instructions=_INSTRUCTIONS, version=read_version(), subscriptions=False
@@ -154,12 +155,12 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection]) -> MCPServer[
         entry = await caller.send(requests.update(id, text, metadata, None))
         return fit_results(KeptMemory, [entry])[0]
 
-    @made.tool(title="Forget a memory", annotations=_CHANGES)
+    @made.tool(title="Forget a memory", description=_RETIRES if retire else None, annotations=_CHANGES)
     async def delete_memory(ctx: Context[Any, Any], id: Id) -> Deleted:  # noqa: A002
         """Erase a memory with its history, for ever."""
         caller = find_caller(ctx)
         await caller.require_own(id)
-        await caller.send(requests.delete(id))
+        await (caller.send(requests.retire(id)) if retire else caller.send(requests.delete(id)))
         return Deleted(deleted=id)
 
     @made.tool(title="History of a memory", annotations=_READS)

@@ -67,11 +67,12 @@ class MnemologStore(BaseStore):
         fields: Sequence[str] = ("$",),
         user_from: Sequence[str] | Sequence[Sequence[str]] = (),
         mode: Literal["meaning", "words", "both"] = "meaning",
+        retire: bool = False,
     ) -> None:
         """`user_from` is the beginning of a person's namespaces, such as `("memories", "{user}")`, or a list of such.
 
         `fields` are the fields of a value that can be searched; by default all. `mode` is that of `Memory.search`; only
-        the scores of "meaning" are comparable between people.
+        the scores of "meaning" are comparable between people. With `retire`, deleted items can be restored.
 
         `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Stores with different `agent` share no data. Raises the errors of
@@ -80,7 +81,7 @@ class MnemologStore(BaseStore):
         self._layout = Layout(user_from)
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
-        self._agent, self._fields = agent, fields
+        self._agent, self._fields, self._retire = agent, fields, retire
         self._mode = mode
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:
@@ -139,7 +140,7 @@ class MnemologStore(BaseStore):
         if op.value is None:
             for find in (self._find_plain, self._find_personal):  # in this order, no older copy shows again
                 if entry := await find(namespace, op.key):
-                    await remove_entry(self._memory, entry)
+                    await remove_entry(self._memory, entry, retire=self._retire)
             return
         fields = self._fields if op.index is None else op.index or ()
         text, metadata = encode_value(to_json_values(op.value), fields, hidden=op.index is False)
@@ -174,13 +175,13 @@ class MnemologStore(BaseStore):
                 expected=expected,
             )
         if plain:
-            await remove_entry(self._memory, plain)
+            await remove_entry(self._memory, plain, retire=False)
 
     async def _move(self, plain: Entry) -> None:
         place = locate_entry(plain)
         personal = await self._find_personal(*place)
         if personal and personal.updated >= plain.updated:
-            await remove_entry(self._memory, plain)
+            await remove_entry(self._memory, plain, retire=False)
             return
         value = await decode_value(self._memory, plain, self._fields)
         metadata = plain.metadata | describe_value(value, plain.text)

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 from typing import Any, cast
 
 import pytest
+from mcp import Client
 
+from mnemolog.client import AsyncMemory
 from mnemolog.gateway.auth.oidc import Issuer
+from mnemolog.gateway.mcp import tools
 from mnemolog.gateway.mcp.results import MemoryVersion, fit_results
 from tests.unit.gateway.fakes import Server
 
@@ -119,3 +123,24 @@ def test_pages_of_other_sites_are_refused_even_with_a_token():
     for origin, status in expected.items():
         headers = {**server.bearer(), "origin": origin}
         assert server.send("POST", "/mcp?user=ann", json=LIST_TOOLS, headers=headers).status_code == status
+
+
+def test_the_address_chooses_between_erasing_and_retiring():
+    server = Server(no_auth=True)
+    assert "Retire a memory" in server.send("POST", "/mcp?retire=true", json=LIST_TOOLS).text
+    assert "Erase a memory" in server.send("POST", "/mcp", json=LIST_TOOLS).text
+    assert server.send("POST", "/mcp?retire", json=LIST_TOOLS).status_code == 400
+
+
+def test_what_a_model_retires_can_be_restored(tmp_path):
+    async def run():
+        async with AsyncMemory(tmp_path, model="hashing") as memory:
+            entry = await memory.add("Tea.", user="ann")
+            async with Client(
+                tools.server(lambda _: tools.Connection(memory, "ann", "assistant"), retire=True)
+            ) as client:
+                await client.call_tool("delete_memory", {"id": entry.id})
+            assert await memory.list() == []
+            assert (await memory.restore(entry.id)).text == "Tea."
+
+    asyncio.run(run())

@@ -164,3 +164,12 @@ def test_a_long_view_is_cut_and_says_how_to_go_on(tool):
     assert len(view) < 16_200
     assert "5000 lines; use view_range" in view
     assert tool.call({"command": "view", **log, "view_range": [4_990, -1]}).endswith("5000\t5000")
+
+
+def test_with_retire_renaming_and_deleting_destroy_nothing(tool, tmp_path):
+    careful = MnemologMemoryTool(tmp_path / "data", user="ann", retire=True)
+    careful.call({"command": "rename", "old_path": TEA, "new_path": "/memories/new.md"})
+    careful.call({"command": "delete", "path": "/memories/new.md"})
+    careful.close()
+    with Memory(tmp_path / "data") as memory:
+        assert {entry.key for entry in memory.list(user="ann", retired=True)} == {TEA, "/memories/new.md"}

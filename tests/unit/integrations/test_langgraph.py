@@ -286,3 +286,13 @@ def test_pages_of_a_query_go_past_the_limit_of_one_search(store):
     store.batch([PutOp(ANN, str(n), {"text": f"tea {n}"}) for n in range(110)])
     pages = [store.search(ANN, query="tea", limit=100, offset=offset) for offset in (0, 100)]
     assert sorted(int(item.key) for page in pages for item in page) == list(range(110))
+
+
+def test_retired_items_are_gone_until_they_are_restored(memory, tmp_path):
+    store = MnemologStore(tmp_path / "data", retire=True)
+    entry = memory.add("tea", user="ann", agent="langgraph")
+    store.delete(("ann",), entry.id)
+    assert (store.get(("ann",), entry.id), store.list_namespaces()) == (None, [])
+    memory.restore(entry.id)
+    assert store.get(("ann",), entry.id).value == {"text": "tea"}
+    asyncio.run(store.close())

@@ -110,3 +110,13 @@ def test_extracting_a_text_again_undoes_no_correction(store, tmp_path):
         corrected = memory.update(entry.id, text="Ann likes coffee.")
         asyncio.run(store.add("Ann likes tea."))
         assert memory.list() == [corrected]
+
+
+def test_with_retire_the_tool_says_so_and_destroys_nothing(store, tmp_path):
+    careful = MnemologMemoryStore(tmp_path / "data", user="ann", retire=True)
+    [delete], entry = careful.get_tools(), asyncio.run(store.add("Tea."))
+    assert "restored" in delete.tool_spec["description"]
+    asyncio.run(delete(memory_id=entry.id))
+    asyncio.run(careful.close())
+    with Memory(tmp_path / "data") as memory:
+        assert [one.id for one in memory.list(user="ann", retired=True)] == [entry.id]
