@@ -1,86 +1,85 @@
-"""`mnemolog import`: import chats and memories from other products.
-
-A newer version of the same export can be imported again: messages that exist already are skipped, and memories are
-recognised by their ids in the export.
-"""
+"""`mnemolog import`: import chats and memories from other products."""
 
 from __future__ import annotations
 
 import argparse
 import json
-import logging
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import asdict
+from importlib.util import find_spec
 from pathlib import Path
 
-from mnemolog.cli.terminal.options import as_json, common
-from mnemolog.client import Memory
-from mnemolog.client.bringing import AGENT, ImportReport, bring, read
-from mnemolog.domain.values.errors import Malformed
-from mnemolog.runtime.settings.environment import server_named
+from mnemolog.cli.connection import add_connection_options, memory_exists, open_memory
+from mnemolog.cli.terminal.tables import escaped
+from mnemolog.client.importer import ImportReport, import_items, read_exports
+from mnemolog.client.importer.readers import FORMATS
+from mnemolog.client.importer.writer import AGENT
 from mnemolog.runtime.settings.settings import Settings
+
+_DAY_FIRST = {"day-first": True, "month-first": False}
+_SMALL = 100_000
 
 
 def add_import(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog import`."""
-    parser.add_argument("file", type=Path, metavar="FILE", help="an export of ChatGPT, Claude, Mem0, or JSON messages")
-    parser.add_argument("--user", help="the user in this export; only needed if it does not name one")
+    parser.add_argument("files", nargs="+", type=Path, metavar="FILE", help=f"a file, folder or zip archive: {FORMATS}")
+    parser.add_argument("--user", help="whose data it is; rows that name somebody else are left out")
+    parser.add_argument("--from-user", metavar="NAME", help="what the export calls that person, if not the same")
     parser.add_argument("--agent", help=f"the agent that gets the data (default {AGENT})")
-    parser.add_argument("--to", metavar="URL", help="a server (default MNEMOLOG_URL, else the data folder)")
-    parser.add_argument("--token", help="an API token for it (default MNEMOLOG_TOKEN)")
+    parser.add_argument("--dates", choices=list(_DAY_FIRST), help="how to read a date such as 01/02/2026")
     parser.add_argument("--dry-run", action="store_true", help="show what would be added, without writing it")
-    common(parser)
-    as_json(parser)
+    add_connection_options(parser)
     parser.set_defaults(run=run)
 
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
-    """Import a file, or show what would be added."""
-    export = read(options.file)
-    if not options.user and (export.talks or not all(known.user for known in export.memories)):
-        message = "say who the user in this file is, with --user"
-        raise Malformed(message)
-    url = options.to or (None if options.data else server_named().url)
-    untouched = options.dry_run and not url and not (settings.data / "mnemolog.db").exists()
-    with _quietly(), nullcontext() if untouched else _opened(url, settings, options.token) as memory:
-        report = bring(memory, export, user=options.user, agent=options.agent, write=not options.dry_run)
-    _print(report, options)
-    return 0
+    """Import the files, or show what would be added. Return 1 if something had to be left out."""
+    with ExitStack() as stack:
+        items = read_exports(options.files, day_first=_DAY_FIRST.get(options.dates), on_progress=_start_bar(stack))
+        opens = not options.dry_run or memory_exists(settings, options)
+        report = import_items(
+            (lambda: stack.enter_context(open_memory(settings, options))) if opens else None,
+            items,
+            user=options.user,
+            from_user=options.from_user,
+            agent=options.agent,
+            write=not options.dry_run,
+        )
+    lines = [json.dumps(asdict(report))] if options.json else _describe_report(report, dry_run=options.dry_run)
+    sys.stdout.writelines(f"{escaped(line)}\n" for line in lines)
+    sys.stderr.writelines(f"mnemolog: {escaped(problem)}\n" for problem in report.problems)
+    if unlisted := report.failed - len(report.problems):
+        sys.stderr.write(f"mnemolog: and {unlisted:,} more\n")
+    return int(report.failed > 0)
 
 
-@contextmanager
-def _quietly() -> Iterator[None]:
-    """Hide log messages that are meant for a server's operator."""
-    logger = logging.getLogger("mnemolog")
-    before = logger.level
-    logger.setLevel(max(logging.WARNING, before))
-    try:
-        yield
-    finally:
-        logger.setLevel(before)
+def _start_bar(stack: ExitStack) -> Callable[[int, int], None] | None:
+    if find_spec("rich") is None:  # an import to a server needs no extra
+        return None
+    from mnemolog.runtime.process.progress_bar import Bar
+
+    bar = stack.enter_context(Bar())
+    return lambda done, total: bar.tell("importing kB", done // 1_000, total // 1_000) if total > _SMALL else None
 
 
-def _opened(url: str | None, settings: Settings, token: str | None) -> Memory:
-    return Memory(url, token=token) if url else Memory(settings.data)
-
-
-def _print(report: ImportReport, options: argparse.Namespace) -> None:
-    if options.json:
-        sys.stdout.write(json.dumps(asdict(report)) + "\n")
-        return
-    done = "would be added" if options.dry_run else "added"
-    found = []
-    if report.conversations or not report.memories:
-        talks, messages = _several(report.conversations, "conversation"), _several(report.messages, "message")
-        found.append(f"{talks} with {messages}: {report.new_messages} {done}")
+def _describe_report(report: ImportReport, *, dry_run: bool) -> Iterator[str]:
+    added = "would be added" if dry_run else "added"
+    if report.conversations:
+        chats = _count(report.conversations, "conversation", "conversations")
+        yield f"{chats} with {_count(report.messages, 'message', 'messages')}: {report.new_messages} {added}"
     if report.memories:
-        found.append(f"{_several(report.memories, 'memory')}: {report.new_memories} {done}")
-    if report.skipped:
-        found.append(f"left out, without a text or a role: {report.skipped}")
-    sys.stdout.write("\n".join(found) + "\n")
+        yield f"{_count(report.memories, 'memory', 'memories')}: {report.new_memories} {added}"
+    remarks = {
+        "changed here, and kept as they are": report.kept,
+        "without a time, so dated today": report.undated,
+        "left out, without a visible text or a role": report.skipped,
+        "roles that are not user, assistant, system or tool": ", ".join(report.unknown_roles),
+        "files without chats or memories": ", ".join(Path(name).name for name in report.ignored_files),
+    }
+    yield from (f"{remark}: {value}" for remark, value in remarks.items() if value)
 
 
-def _several(count: int, noun: str) -> str:
-    return f"{count:,} {noun if count == 1 else noun.removesuffix('y') + 'ies' if noun.endswith('y') else noun + 's'}"
+def _count(number: int, singular: str, plural: str) -> str:
+    return f"{number:,} {singular if number == 1 else plural}"

@@ -8,6 +8,7 @@ _EXTRAS = {
     "mcp": {"mcp", "mcp_types"},
     "tracing": {"opentelemetry"},
     "embedded": {
+        "dateutil",
         *(
             "cryptography",
             "filelock",

@@ -60,7 +60,8 @@ def test_memories_are_known_again(tmp_path: Path, capsys: pytest.CaptureFixture[
     ("text", "options", "named"),
     [
         ('{"role": "user", "content": "x"}', (), "--user"),
-        ('{"role": "user", "content": "x"}\n{"role": ', ("--user", "ann"), "line 2"),
+        ('{"name": "no export"}', ("--user", "ann"), "ChatGPT"),
+        ('\n{"role": ', ("--user", "ann"), "line 2"),
         (None, ("--user", "ann"), "cannot be read"),
     ],
 )

@@ -1,0 +1,129 @@
+"""What the readers share: the usual names of fields, and how messages and conversations are made of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Any
+
+from mnemolog.client.importer.items import Chat, ExportedMessage, Item, Skipped
+from mnemolog.client.importer.times import parse_time
+
+Fields = Mapping[str, Any]
+ROLE_FIELDS = ("role", "sender", "author", "from", "speaker")
+TEXT_FIELDS = ("content", "text", "value", "message", "body", "parts")
+USER_FIELDS = ("user_id", "userId", "user", "username", "person")
+TIME_FIELDS = (
+    *("created_at", "create_time", "created", "timestamp", "time", "date", "at", "sent_at"),
+    *("createdAt", "datetime", "ts"),
+)
+CHAT_FIELDS = ("conversation_id", "conversation", "session_id", "thread_id", "chat_id")
+MORE_CHAT_FIELDS = ("conversationId", "sessionId", "threadId", "chatId", "session", "thread", "chat")
+_ROLES = {
+    **dict.fromkeys(("user", "human", "customer", "you"), "user"),
+    **dict.fromkeys(
+        ("assistant", "ai", "bot", "model", "agent", "gpt", "chatgpt", "claude", "bing", "bard"), "assistant"
+    ),
+    **dict.fromkeys(("system", "developer"), "system"),
+    **dict.fromkeys(("tool", "function"), "tool"),
+}
+_UNSEEN = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """What a reader knows about the file: its name without the suffix, and how its dates are written."""
+
+    stem: str
+    day_first: bool | None = None
+
+    def find_time(self, fields: Fields, names: Iterable[str] = TIME_FIELDS) -> str | None:
+        """Return the time in the first of these fields that has one. Raises Malformed."""
+        times = (parse_time(fields[name], day_first=self.day_first) for name in names if name in fields)
+        return next(filter(None, times), None)
+
+
+def as_dict(value: object) -> dict[str, Any]:
+    """Return an object, or an empty one for anything else."""
+    return value if isinstance(value, dict) else {}
+
+
+def as_list(value: object) -> list[Any]:
+    """Return a list, or an empty one for anything else."""
+    return value if isinstance(value, list) else []
+
+
+def repair_text(text: str) -> str:
+    """Replace halves of surrogate pairs, which are left where JavaScript has cut an emoji."""
+    return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+
+
+def hash_text(text: str) -> str:
+    """Return a short name for something that has no id."""
+    return sha256(repair_text(text).encode()).hexdigest()[:12]
+
+
+def find_name(fields: Fields, *names: str) -> str:
+    """Return the first of these fields that is a text or a whole number; empty if there is none."""
+    values = (fields.get(name) for name in names)
+    return next((repair_text(str(one)) for one in values if type(one) in {str, int} and str(one).strip()), "")
+
+
+def extract_text(content: object) -> str:
+    """Return the visible text of a message's content."""
+    match content:
+        case str():
+            return repair_text(content)
+        case list():
+            return "\n".join(filter(None, map(extract_text, content)))
+        case dict() if content.get("type") not in _UNSEEN and not content.get("thought"):
+            return extract_text(content.get("parts") or content.get("text") or content.get("value"))
+        case _:
+            return ""
+
+
+def find_role(fields: Fields) -> str | None:
+    """Return who speaks, as one of the four roles."""
+    author = find_name(as_dict(fields.get("author")), "role")
+    return _ROLES.get((author or find_name(fields, *ROLE_FIELDS, "type")).strip().lower())
+
+
+def parse_message(value: object, source: Source, clean: Callable[[str], str] | None = None) -> ExportedMessage | None:
+    """Return a message, or None if it has no role or no text. `clean` is for a product's own export."""
+    fields = as_dict(value)
+    role = find_role(fields)
+    raw = next(filter(None, (extract_text(fields.get(name)) for name in TEXT_FIELDS)), "")
+    text = clean(raw) if clean else raw
+    if role is None or not text.strip():
+        return None
+    metadata = None if clean else as_dict(fields.get("metadata")) or None  # a product's metadata is its bookkeeping
+    return ExportedMessage(role, text, source.find_time(fields), find_name(fields, "name") or None, metadata, raw)
+
+
+def build_chat(about: Fields, parsed: Sequence[ExportedMessage | None], source: Source) -> Iterator[Item]:
+    """Yield a conversation. Without id and title it is named by its first message, which a later export has, too."""
+    messages = [message for message in parsed if message is not None]
+    if len(messages) < len(parsed):
+        yield Skipped(len(parsed) - len(messages))
+    if not messages:
+        return
+    identifier, title = find_name(about, *CHAT_FIELDS, "uuid", "id"), find_name(about, "name", "title")
+    first = hash_text(f"{messages[0].role}\n{messages[0].text}")
+    yield Chat(
+        identifier or title or f"{source.stem}/{first}",
+        messages,
+        "id" if identifier and not identifier.isdigit() else "guess",  # each file counts from the start
+        title or None,
+        find_name(about, *USER_FIELDS),
+        source.find_time(about, (*TIME_FIELDS, "update_time", "updated_at")),
+    )
+
+
+def trace_branch(nodes: Mapping[str, Fields], last: str, *parent_fields: str) -> list[Fields]:
+    """Return the nodes of a tree that lead to one of them, oldest first."""
+    branch: dict[str, Fields] = {}
+    while last in nodes and last not in branch:
+        branch[last] = nodes[last]
+        last = find_name(nodes[last], *parent_fields)
+    return list(reversed(branch.values()))

@@ -1,0 +1,76 @@
+"""What an export consists of, whatever its format."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any, Literal, NamedTuple
+
+
+@dataclass(frozen=True, slots=True)
+class ExportedMessage:
+    """A message. `created` is its own time in ISO-8601, if it has one, and `name` its speaker.
+
+    `raw` is the text before it was cleaned, by which a message is recognised that was stored in that form.
+    """
+
+    role: str
+    text: str
+    created: str | None
+    name: str | None = None
+    metadata: dict[str, Any] | None = None
+    raw: str = field(default="", compare=False, repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Chat:
+    """A conversation. `user` is empty if the export names nobody. `kind` says how far its name identifies it.
+
+    - "id": the name is its id, and these are all its messages.
+    - "excerpt": the name is its id, and earlier messages may have come in another file.
+    - "guess": the name is made of a title or a file's name, and another conversation may have it, too.
+    """
+
+    name: str
+    messages: list[ExportedMessage]
+    kind: Literal["id", "excerpt", "guess"] = "id"
+    title: str | None = None
+    user: str = ""
+    created: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ExportedMemory:
+    """A memory. `key` identifies it in a later import. `user` and `agent` are empty if the export has none."""
+
+    key: str
+    text: str
+    user: str = ""
+    agent: str = ""
+    metadata: dict[str, Any] = field(default_factory=dict)
+    created: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Skipped:
+    """Things that are no visible text, such as pictures and tool calls; a file that is no export; an unknown role."""
+
+    count: int = 1
+    file: str = ""
+    role: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """Something that cannot be imported: where it is, and why."""
+
+    detail: str
+
+
+class Record(NamedTuple):
+    """A JSON value or a row of a table, and its place in the file."""
+
+    place: str
+    value: Any
+
+
+Item = Chat | ExportedMemory | Skipped | Problem

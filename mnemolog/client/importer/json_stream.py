@@ -1,0 +1,156 @@
+"""Cut JSON text of any length into records: the items of an array, JSON Lines, or objects one after another.
+
+Comment lines, Markdown fences, stray commas and a spreadsheet's quotes around a line are ignored. After a mistake,
+reading goes on with the next line that begins a record.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from mnemolog.client.importer.items import Problem, Record
+from mnemolog.domain.text_files import checked, why
+from mnemolog.domain.values.errors import Malformed
+
+MAX_RECORD = 128 << 20
+"""Characters of one record, such as a conversation."""
+_LOOKAHEAD = 1 << 16
+_LONGEST_TOKEN = 16
+_DECODER = json.JSONDecoder(parse_constant=lambda _: None)  # pandas writes NaN for an empty cell
+_COMMENT = re.compile(r"(?:#|//|```)[^\n]*")
+_GAP = re.compile(rf"(?:[\s,;\x1a\ufeff]+|{_COMMENT.pattern})*+")
+_FROM_A_SHEET = re.compile(r'"(\{(?:[^"\n]++|"")*+)"')
+_PAGE = re.compile(
+    r'\{\s*(?:"(?:count|next|previous|total)"\s*:\s*(?:\w+|"[^"]*")\s*,\s*)*"(?:results|conversations)"\s*:\s*\['
+)
+"""The beginning of an object that only wraps a list of records."""
+_LARGE_PAGE = 8 << 20
+
+
+class JsonStream:
+    """A window that moves over the text, and doubles until a record fits into it."""
+
+    def __init__(self, chunks: Iterator[str]) -> None:
+        self._chunks = chunks
+        self._text, self._at = "", 0
+        self._line, self._column = 1, 0
+
+    def __iter__(self) -> Iterator[Record | Problem]:
+        in_array = in_page = False
+        number = 0
+        while char := self._skip_gap():
+            if char == "[" and not in_array:
+                in_array, number = True, 0
+                self._move_to(self._at + 1)
+            elif char == "]" and in_array:
+                if in_page:
+                    return  # only the page's counters follow
+                in_array = False
+                self._move_to(self._at + 1)
+            elif not in_array and self._enter_large_page():
+                in_array = in_page = True
+            else:
+                number += 1
+                place = f"line {self._line}" + (f", item {number}" if in_array else "")
+                try:
+                    yield Record(place, self._read_value())
+                except Malformed as error:
+                    yield Problem(f"{place}: {error}")
+                except (ValueError, RecursionError) as error:
+                    detail = f"{place}: {self._explain(error)}"
+                    if not self._find_next_record(in_array=in_array):
+                        yield Problem(f"{detail}; nothing after it was read")
+                        return
+                    yield Problem(detail)
+        if in_array:
+            yield Problem(f"line {self._line}: the array does not end; the file may have been cut off")
+
+    def _read_value(self) -> Any:
+        if quoted := _FROM_A_SHEET.match(self._text, self._at):
+            value, end = _DECODER.decode(quoted[1].replace('""', '"')), quoted.end()
+        else:
+            value, end = self._decode(MAX_RECORD)
+        source, line = self._text[self._at : end], self._line
+        self._move_to(end)
+        if not source.isascii():
+            for number, text in enumerate(source.split("\n"), line):
+                checked(text, number)
+        return value
+
+    def _decode(self, limit: int) -> tuple[Any, int]:
+        """Return the next value and its end. Raises ValueError."""
+        for _ in range(100):  # each try parses the record anew
+            try:
+                return _DECODER.raw_decode(self._text, self._at)
+            except json.JSONDecodeError as error:
+                cut = error.pos > len(self._text) - _LONGEST_TOKEN or error.msg.startswith("Unterminated")
+                if comment := _COMMENT.match(self._text, error.pos):
+                    self._text = self._text[: error.pos] + self._text[comment.end() :]
+                elif cut and len(self._text) - self._at > limit:
+                    message = f"it is longer than {limit >> 20} MiB"
+                    raise _TooLong(message) from None
+                elif not (cut and self._read_more()):
+                    raise
+        return _DECODER.raw_decode(self._text, self._at)
+
+    def _enter_large_page(self) -> bool:
+        """Step into the list of `{"results": […]}` if that is too large to be one record."""
+        if (self._line, self._column) == (1, 0) and (page := _PAGE.match(self._text, self._at)):
+            try:
+                self._decode(_LARGE_PAGE)
+            except _TooLong:
+                self._move_to(self._at + len(page[0]))
+                return True
+            except (ValueError, RecursionError):
+                pass  # reported when it is read as a record
+        return False
+
+    def _explain(self, error: Exception) -> str:
+        if isinstance(error, json.JSONDecodeError):
+            return why(error, self._line - error.doc.count("\n", 0, self._at))
+        return "it is nested too deep" if isinstance(error, RecursionError) else str(error)[:200]
+
+    def _find_next_record(self, *, in_array: bool) -> bool:
+        """Move to the next line on which an object begins that is indented no deeper than the broken one."""
+        beginning = re.compile(rf"\n[ \t]{{0,{min(self._column, 8) if in_array else 0}}}(?=\{{)")
+        while not (found := beginning.search(self._text, self._at)):
+            self._move_to(max(self._at, len(self._text) - _LONGEST_TOKEN))
+            if not self._read_more():
+                return False
+        self._move_to(found.end())
+        return True
+
+    def _skip_gap(self) -> str:
+        """Move to the next character that counts, and return it; nothing at the end."""
+        while True:
+            while len(self._text) - self._at < _LOOKAHEAD and self._read_more():
+                pass
+            gap = _GAP.match(self._text, self._at)
+            if gap is None or not gap[0]:
+                return self._text[self._at : self._at + 1]
+            self._move_to(gap.end())
+
+    def _move_to(self, end: int) -> None:
+        newline = self._text.rfind("\n", self._at, end)
+        self._column = self._column + end - self._at if newline < 0 else end - newline - 1
+        self._line += self._text.count("\n", self._at, end)
+        self._at = end
+
+    def _read_more(self) -> bool:
+        """Double what is ahead. Return false at the end of the text."""
+        more, size = [], 0
+        for chunk in self._chunks:
+            more.append(chunk)
+            size += len(chunk)
+            if size > len(self._text) - self._at:
+                break
+        if size:
+            self._text, self._at = "".join([self._text[self._at :], *more]), 0
+        return size > 0
+
+
+class _TooLong(ValueError):
+    pass

@@ -1,0 +1,35 @@
+"""One module for each format."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Protocol
+
+from mnemolog.client.importer.fields import Fields, Source
+from mnemolog.client.importer.items import Item
+
+FORMATS = "ChatGPT, Claude, Claude Code, Mem0, OpenMemory, MCP's memory.jsonl, ShareGPT, JSON messages, CSV, Markdown"
+
+
+class Reader(Protocol):
+    """A format whose records are complete by themselves."""
+
+    def accepts(self, record: Fields) -> bool:
+        """Tell whether a record has this format."""
+        ...
+
+    def read(self, record: Fields, source: Source) -> Iterator[Item]:
+        """Yield what is in a record. Raises Malformed."""
+        ...
+
+
+class RowReader(Protocol):
+    """A format with a record for each message."""
+
+    def find_chat(self, record: Fields) -> str | None:
+        """Return what the records of one conversation share, or None for another format."""
+        ...
+
+    def read_rows(self, rows: Sequence[Fields], source: Source) -> Iterator[Item]:
+        """Yield the conversation in these records. Raises Malformed."""
+        ...

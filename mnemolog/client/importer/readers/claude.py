@@ -1,0 +1,61 @@
+"""Claude's export: `conversations.json` with all branches of each chat, and `memories.json`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from mnemolog.client.importer.fields import (
+    Fields,
+    Source,
+    as_dict,
+    as_list,
+    build_chat,
+    extract_text,
+    find_name,
+    parse_message,
+    trace_branch,
+)
+from mnemolog.client.importer.items import ExportedMessage, Item
+from mnemolog.client.importer.readers.markdown import read_notes
+
+_PLACEHOLDER = re.compile(r"(?:```\n)?This block is not supported on your current device yet\.(?:\n```)?\n*")
+_PARENT = "parent_message_uuid"
+
+
+def accepts(record: Fields) -> bool:
+    """Tell whether a record is a chat of Claude, or its memories."""
+    return not record.keys().isdisjoint(("chat_messages", "conversations_memory", "project_memories"))
+
+
+def read(record: Fields, source: Source) -> Iterator[Item]:
+    """Yield the current branch of a chat, or each paragraph of the memories."""
+    messages: list[Fields] = [as_dict(one) for one in as_list(record.get("chat_messages"))]
+    nodes = {find_name(one, "uuid"): one for one in messages}
+    if all(find_name(one, _PARENT) for one in messages[1:]) and any(
+        find_name(one, _PARENT) in nodes for one in messages
+    ):
+        last = find_name(record, "current_leaf_message_uuid")
+        if last not in nodes:
+            parents = {find_name(one, _PARENT) for one in messages}
+            last = max(reversed(nodes), key=lambda name: (name not in parents, source.find_time(nodes[name]) or ""))
+        messages = trace_branch(nodes, last, _PARENT)
+    yield from build_chat(record, [_parse_with_attachments(one, source) for one in messages], source)
+    yield from read_notes(extract_text(record.get("conversations_memory")).splitlines(), "claude")
+    for project, text in as_dict(record.get("project_memories")).items():
+        yield from read_notes(extract_text(text).splitlines(), f"claude/{project}")
+    for file in map(as_dict, as_list(record.get("memory_files"))):
+        yield from read_notes(extract_text(file.get("content")).splitlines(), f"claude/{find_name(file, 'path')}")
+
+
+def _parse_with_attachments(message: Fields, source: Source) -> ExportedMessage | None:
+    attachments = [
+        f"{find_name(file, 'file_name') or 'Attachment'}:\n{text}"
+        for file in map(as_dict, as_list(message.get("attachments")))
+        if (text := extract_text(file.get("extracted_content")))
+    ]
+
+    def clean(text: str) -> str:
+        return "\n\n".join(filter(None, [_PLACEHOLDER.sub("", text).strip(), *attachments]))
+
+    return parse_message(message, source, clean)

@@ -1,0 +1,67 @@
+"""Memories of Mem0 and of its OpenMemory, and rows of a table that look like them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from mnemolog.client.importer.fields import (
+    TIME_FIELDS,
+    USER_FIELDS,
+    Fields,
+    Source,
+    as_dict,
+    as_list,
+    find_name,
+    find_role,
+    hash_text,
+)
+from mnemolog.client.importer.items import ExportedMemory, Item, Skipped
+
+_READ = {"id", "memory", "content", "text", "agent_id", "agent", *USER_FIELDS, *TIME_FIELDS}
+_BOOKKEEPING = {"hash", "score", "updated_at", "state", "category_ids", "structured_attributes", "embedding", "vector"}
+
+
+def accepts(record: Fields) -> bool:
+    """Tell whether a record is a memory, or OpenMemory's backup."""
+    if isinstance(record.get("memory"), str) or isinstance(record.get("memories"), list):
+        return True
+    return "state" in record and "content" in record and find_role(record) is None
+
+
+def read(record: Fields, source: Source) -> Iterator[Item]:
+    """Yield the memories that are in use. Categories and further fields become metadata."""
+    if not isinstance(record.get("memories"), list):
+        yield _parse_memory(record, source)
+        return
+    owner = as_dict(record.get("user"))
+    name = find_name(owner, "user_id") or find_name(record, *USER_FIELDS)
+    categories = {find_name(one, "id"): one.get("name") for one in map(as_dict, as_list(record.get("categories")))}
+    for one in record["memories"]:
+        row = {"memory": one} if isinstance(one, str) else dict(as_dict(one))
+        if find_name(row, *USER_FIELDS) in {"", find_name(owner, "id")}:  # rows have the key of OpenMemory's database
+            row["user_id"] = name
+        row.setdefault("categories", [categories.get(str(key), key) for key in as_list(row.get("category_ids"))])
+        yield _parse_memory(row, source)
+
+
+def _parse_memory(row: Fields, source: Source) -> Item:
+    text = find_name(row, "memory", "content", "text")
+    if not text or row.get("state") in ("deleted", "archived", "paused") or row.get("event") == "DELETE":
+        return Skipped()
+    metadata = {
+        name: value
+        for name, value in row.items()
+        if name not in _READ and name not in _BOOKKEEPING and value not in (None, "", [], {})
+    }
+    for name in ("metadata", "metadata_"):
+        if isinstance(metadata.get(name), dict):
+            metadata |= metadata.pop(name)
+    identifier = find_name(row, "id")
+    return ExportedMemory(
+        f"mem0/{identifier}" if identifier else f"import/{hash_text(text)}",
+        text,
+        find_name(row, *USER_FIELDS),
+        find_name(row, "agent_id", "agent"),
+        metadata,
+        source.find_time(row, (*TIME_FIELDS, "updated_at")),
+    )

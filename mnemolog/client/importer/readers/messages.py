@@ -1,0 +1,58 @@
+"""Plain messages with a role and a text: in OpenAI's `messages`, ShareGPT's `conversations`, or one in each row."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from mnemolog.client.importer.fields import (
+    CHAT_FIELDS,
+    MORE_CHAT_FIELDS,
+    USER_FIELDS,
+    Fields,
+    Source,
+    as_dict,
+    as_list,
+    build_chat,
+    find_name,
+    find_role,
+    parse_message,
+)
+from mnemolog.client.importer.items import Chat, ExportedMessage, Item
+
+
+def accepts(record: Fields) -> bool:
+    """Tell whether a record has a list of messages."""
+    return isinstance(record.get("messages"), list) or bool(_find_turns(record))
+
+
+def read(record: Fields, source: Source) -> Iterator[Item]:
+    """Yield the conversation. If its messages name several people, each gets their own part."""
+    parts: dict[str, list[ExportedMessage | None]] = {}
+    turns = [as_dict(one) for one in _find_turns(record) or as_list(record.get("messages"))]
+    speakers = [find_name(one, *USER_FIELDS) if find_role(one) == "user" else "" for one in turns]
+    named = (find_name(one, *USER_FIELDS) for one in turns)
+    user = find_name(record, *USER_FIELDS) or next(filter(None, (*speakers, *named)), "")
+    for turn, speaker in zip(turns, speakers, strict=True):
+        owner = find_name(turn, *USER_FIELDS)
+        user = speaker or user  # an answer that names nobody belongs to who has asked
+        parts.setdefault(owner or user, []).append(parse_message(turn, source))
+    for user, messages in parts.items():
+        yield from build_chat({**record, "user_id": user}, messages, source)
+
+
+def find_chat(record: Fields) -> str | None:
+    """Return the conversation of a single message; empty if it names none."""
+    return find_name(record, *CHAT_FIELDS, *MORE_CHAT_FIELDS) if find_role(record) else None
+
+
+def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
+    """Yield the conversation of single messages; without a name, it gets that of the file."""
+    name = find_chat(rows[0])
+    for item in read({"id": name or source.stem, "title": rows[0].get("title"), "messages": list(rows)}, source):
+        yield replace(item, kind="excerpt" if name else "guess") if isinstance(item, Chat) else item
+
+
+def _find_turns(record: Fields) -> list[object]:
+    lists = (as_list(record.get(name)) for name in ("messages", "conversations", "conversation", "items", "history"))
+    return next((turns for turns in lists if any(find_role(as_dict(turn)) for turn in turns)), [])

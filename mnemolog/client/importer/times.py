@@ -1,0 +1,84 @@
+"""Read a time in any common spelling. One without a zone is UTC."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+
+from mnemolog.domain.values.errors import Malformed
+
+_NUMBER = re.compile(r"\d+(?:[.,]\d+)?")
+_DAY_AND_MONTH = re.compile(r"(?<![\d:./-])(\d{1,2})([./-]) ?(\d{1,2})\2 ?\d{2,4}\b")
+_OFFSET = re.compile(r"(?:GMT|UTC)(?=[+-]\d)| \([^()]*\)$|\[[\w/]+\]$")
+"""dateutil reads GMT+2 as POSIX does, with the sign reversed; and a zone's long name not at all."""
+_ZONES = {"EST": -5, "EDT": -4, "CDT": -5, "MST": -7, "MDT": -6, "PST": -8, "PDT": -7, "CET": 1, "CEST": 2, "JST": 9}
+_SHEET_DAYS = range(20_000, 80_000)
+_SHEET_EPOCH = datetime(1899, 12, 30, tzinfo=UTC)
+_LATEST_SECOND = 1e11
+_MONTHS = 12
+_EMPTY = {"", "0", "null", "none", "nan", "nat", "n/a", "-"}
+
+
+def parse_time(value: object, *, day_first: bool | None = None) -> str | None:
+    """Return a time in ISO-8601 and UTC; None for an empty value. Raises Malformed."""
+    try:
+        match value:
+            case {"$date": inner} | {"$numberLong": inner} | {"seconds": inner} | {"_seconds": inner}:
+                return parse_time(inner, day_first=day_first)
+            case int() | float() if value > 1:
+                moment = _parse_number(value)
+            case str() if value.strip().lower() not in _EMPTY:
+                moment = _parse_text(" ".join(value[:100].split()), day_first=day_first)
+            case _:
+                return None
+        return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).astimezone(UTC).isoformat()
+    except Malformed:
+        raise
+    except (ValueError, ArithmeticError, OSError):
+        message = f"the time {str(value)[:60]!r} cannot be read; write it like 2026-05-04T08:30:00+02:00"
+        raise Malformed(message) from None
+
+
+def _parse_number(number: float) -> datetime:
+    if int(number) in _SHEET_DAYS:
+        return _SHEET_EPOCH + timedelta(seconds=round(number * 86_400))
+    for _ in ("milli", "micro", "nano"):
+        if number > _LATEST_SECOND:
+            number /= 1_000
+    return datetime.fromtimestamp(number, UTC)
+
+
+def _parse_text(text: str, *, day_first: bool | None) -> datetime:
+    if _NUMBER.fullmatch(text) and not re.fullmatch(r"(19|20)\d\d(\d{4}(\d{6})?)?", text):
+        return _parse_number(float(text.replace(",", ".")))
+    if not text.isdigit():
+        with suppress(ValueError):
+            return datetime.fromisoformat(text)
+    from dateutil.parser import parse
+
+    day_first = _is_day_first(text, given=day_first)
+    text = _OFFSET.sub("", re.sub(r"(\d+)年(\d+)月(\d+)日", r"\1-\2-\3 ", text))
+    moment = parse(text, default=datetime.min, dayfirst=day_first, tzinfos=_find_offset)  # noqa: DTZ901 -- no zone is UTC
+    if moment.year == 1:  # the text names no year
+        raise ValueError(text)
+    return moment
+
+
+def _is_day_first(text: str, *, given: bool | None) -> bool:
+    found = _DAY_AND_MONTH.search(text)
+    if found is None:
+        return False
+    if given is not None:
+        return given
+    first, second = int(found[1]), int(found[3])
+    if found[2] != "." and first != second and max(first, second) <= _MONTHS:
+        message = f"the date {found[0]} can be read in two ways; say --dates day-first or --dates month-first"
+        raise Malformed(message)
+    return second <= _MONTHS
+
+
+def _find_offset(zone: str | None, offset: int | None) -> int:
+    if offset is None and zone and zone not in _ZONES:
+        raise ValueError(zone)
+    return offset if offset is not None else _ZONES.get(zone or "", 0) * 3_600

@@ -1,0 +1,306 @@
+"""Store what is new in an export. An import can be repeated, also after it was killed.
+
+1. A conversation grows by the messages that it lacks. If the stored one has gone another way, it is left alone, and the
+   export's is stored beside it as `name/2`.
+2. A memory is known by its key. It follows the export until somebody corrects or retires it here.
+3. With `user`, nothing is stored of anybody else.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from functools import partial
+from typing import Any
+
+from mnemolog.client.errors import Conflict, Invalid
+from mnemolog.client.importer.items import Chat, ExportedMemory, ExportedMessage, Item, Problem, Skipped
+from mnemolog.client.models import Entry, Message
+from mnemolog.client.synchronous import Memory
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
+from mnemolog.domain.values.schema import NAME_LIMIT
+
+AGENT = "assistant"
+IMPORTED_VERSION = "imported_version"
+"""Metadata of a memory that an import has changed. Any later version is somebody's correction."""
+MAX_LISTED = 100
+_BATCH, _BATCH_BYTES = 100, 1 << 19
+_PAGE = 1_000
+Row = dict[str, Any]
+
+
+@dataclass(slots=True)
+class ImportReport:
+    """What an export has, and how much of it is new.
+
+    `skipped` had no visible text. `kept` memories differ from the export because they were changed here. `undated`
+    items got the time of the import. `failed` counts the `problems`; all lists end after `MAX_LISTED` entries.
+    """
+
+    conversations: int = 0
+    messages: int = 0
+    new_messages: int = 0
+    memories: int = 0
+    new_memories: int = 0
+    skipped: int = 0
+    kept: int = 0
+    undated: int = 0
+    failed: int = 0
+    problems: list[str] = field(default_factory=list)
+    ignored_files: list[str] = field(default_factory=list)
+    unknown_roles: list[str] = field(default_factory=list)
+
+    def add_skipped(self, item: Skipped) -> None:
+        """Count something that is no message or memory."""
+        self.skipped += item.count
+        for name, names in ((item.file, self.ignored_files), (item.role, self.unknown_roles)):
+            if name and name not in names and len(names) < MAX_LISTED:
+                names.append(name)
+
+    def add_problem(self, detail: str) -> None:
+        """Count something that was not imported."""
+        self.failed += 1
+        if self.failed <= MAX_LISTED:
+            self.problems.append(detail)
+
+
+def import_items(
+    memory: Memory | Callable[[], Memory] | None,
+    items: Iterable[Item],
+    *,
+    user: str | None = None,
+    from_user: str | None = None,
+    agent: str | None = None,
+    write: bool = True,
+) -> ImportReport:
+    """Add what is new; with `write` false, only count it. Without a memory, everything is new.
+
+    `user` gets the items that name nobody, `user` or `from_user`. Without it, each item goes to the person it names.
+    `memory` may be a function, so that nothing is opened for a file without items. Raises Invalid, Unavailable.
+    """
+    writer = _Writer(memory, write=write)
+    report = writer.report
+    others: Counter[str] = Counter()
+    for item in items:
+        if isinstance(item, Problem):
+            report.add_problem(item.detail)
+        elif isinstance(item, Skipped):
+            report.add_skipped(item)
+        elif not (owner := user or item.user) or item.user not in {"", from_user or owner}:
+            others[item.user] += 1
+        elif isinstance(item, Chat):
+            writer.add_chat(replace(item, user=owner), agent or AGENT)
+        else:
+            writer.add_memory(replace(item, user=owner, agent=agent or item.agent or AGENT))
+    writer.flush_memories()
+    for name, count in others.items():
+        report.add_problem(
+            f"left out {count:,} of user {name[:100]!r}: drop --user, or give --from-user if that is the same person"
+            if name
+            else f"left out {count:,} without a user: say whose they are, with --user"
+        )
+    return report
+
+
+class _Writer:
+    def __init__(self, memory: Memory | Callable[[], Memory] | None, *, write: bool) -> None:
+        self._source = memory
+        self._write = write
+        self._names: dict[tuple[str, str], _Names] = {}
+        self._pending: dict[tuple[str, str, str], tuple[str, Row]] = {}
+        self._retired: dict[tuple[str, str], set[str | None]] = {}
+        self.report = ImportReport()
+
+    @property
+    def _memory(self) -> Memory | None:
+        if callable(self._source):
+            self._source = self._source()
+        return self._source
+
+    def add_chat(self, chat: Chat, agent: str) -> None:
+        self.report.conversations += 1
+        self.report.messages += len(chat.messages)
+        place = f"conversation {chat.name[:100]!r}"
+        try:
+            name, new = self._choose_conversation(chat, agent)
+        except Invalid as error:
+            self.report.add_problem(f"{place}: {error}")
+            return
+        rows = list(_build_rows(chat))
+        if new and chat.title:
+            rows[new[0]]["title"] = chat.title[:NAME_LIMIT]
+        self.report.new_messages += self._send(
+            [(f"{place}, message {index + 1}", rows[index]) for index in new],
+            lambda memory, batch: memory.conversation(name, user=chat.user, agent=agent).add_many(batch),
+        )
+
+    def _choose_conversation(self, chat: Chat, agent: str) -> tuple[str, Sequence[int]]:
+        """Return the conversation that a chat continues or begins, and the places of the messages that it lacks."""
+        if self._memory is None:
+            return chat.name, range(len(chat.messages))
+        names = _Names(chat.name)
+        if chat.kind == "guess":  # two of these in one import are two conversations, however alike
+            names = self._names.setdefault((chat.user, chat.name), names)
+        for name in names:
+            new = _find_new(self._memory.conversation(name, user=chat.user, agent=agent).messages(), chat)
+            if new is not None:
+                names.free.remove(name)
+                return name, new
+        raise AssertionError
+
+    def add_memory(self, item: ExportedMemory) -> None:
+        self.report.memories += 1
+        identity, place = (item.user, item.agent, item.key), f"memory {item.key[:100]!r}"
+        if identity in self._pending or len(self._pending) == _BATCH:
+            self.flush_memories()
+        try:
+            stored = self._find_memory(item)
+            overruled = stored is None and self._is_retired(item)
+        except Invalid as error:
+            self.report.add_problem(f"{place}: {error}")
+            return
+        row = {name: getattr(item, name) for name in ("text", "user", "agent", "key", "metadata", "created")}
+        if stored is not None:
+            metadata = dict(stored.metadata)
+            overruled = metadata.pop(IMPORTED_VERSION, 1) != stored.version
+            if (stored.text, metadata) == (item.text, item.metadata):
+                return
+            row |= {"expected": stored.version, "metadata": item.metadata | {IMPORTED_VERSION: stored.version + 1}}
+        if overruled:
+            self.report.kept += 1
+        else:
+            self._pending[identity] = place, row
+
+    def _find_memory(self, item: ExportedMemory) -> Entry | None:
+        if self._memory is None:
+            return None
+        return next(iter(self._memory.list(user=item.user, agent=item.agent, key=item.key, limit=1)), None)
+
+    def _is_retired(self, item: ExportedMemory) -> bool:
+        owner = item.user, item.agent
+        if self._memory is not None and owner not in self._retired:
+            list_page = partial(self._memory.list, user=item.user, agent=item.agent, retired=True, limit=_PAGE)
+            page = list_page()
+            self._retired[owner] = {entry.key for entry in page}
+            while page.next:
+                page = list_page(after=page.next)
+                self._retired[owner].update(entry.key for entry in page)
+        return item.key in self._retired.get(owner, ())
+
+    def flush_memories(self) -> None:
+        def add_missing(memory: Memory, batch: list[Row]) -> None:
+            if len(batch) == 1:  # it may have been stored with a batch of which another was refused
+                (row,) = batch
+                stored = memory.list(user=row["user"], agent=row["agent"], key=row["key"], limit=1)
+                if [(one.text, one.metadata) for one in stored] == [(row["text"], row["metadata"])]:
+                    return
+            memory.add_many(batch)
+
+        self.report.new_memories += self._send(list(self._pending.values()), add_missing)
+        self._pending.clear()
+
+    def _send(self, rows: Sequence[tuple[str, Row]], store: Callable[[Memory, list[Row]], object]) -> int:
+        """Store rows, and return how many were taken. Those of a refused batch are sent one by one."""
+        taken = 0
+        for batch in self._split_batches(rows):
+            try:
+                if self._write and self._memory is not None:
+                    store(self._memory, [row for _, row in batch])
+            except (Invalid, Conflict) as error:
+                if len(batch) == 1:
+                    self.report.add_problem(f"{batch[0][0]}: {error}")
+                else:
+                    taken += sum(self._send([one], store) for one in batch)
+            else:
+                taken += len(batch)
+                self.report.undated += sum(not row.get("created") for _, row in batch)
+        return taken
+
+    def _split_batches(self, rows: Sequence[tuple[str, Row]]) -> Iterator[list[tuple[str, Row]]]:
+        """Yield batches that fit into one request, without the rows that cannot be stored."""
+        batch: list[tuple[str, Row]] = []
+        total = 0
+        for place, row in rows:
+            try:
+                size = len(canonical_json.dumps(row))
+            except (ValueError, RecursionError):
+                self.report.add_problem(f"{place}: its metadata is not valid JSON")
+                continue
+            if size > FACT_VALUE_LIMIT:
+                self.report.add_problem(f"{place}: it has {size:,} bytes; the limit is 1 MiB")
+                continue
+            if batch and (len(batch) == _BATCH or total + size > _BATCH_BYTES):
+                yield batch
+                batch, total = [], 0
+            batch.append((place, row))
+            total += size
+        if batch:
+            yield batch
+
+
+class _Names:
+    """`name`, `name/2`, `name/3` and so on, without those that were removed from `free`."""
+
+    def __init__(self, name: str) -> None:
+        self._name, self._count = name, 1
+        self.free = [name[:NAME_LIMIT]]
+
+    def __iter__(self) -> Iterator[str]:
+        yield from self.free
+        while True:
+            self._count += 1
+            suffix = f"/{self._count}"
+            self.free.append(self._name[: NAME_LIMIT - len(suffix)] + suffix)
+            yield self.free[-1]
+
+
+def _build_rows(chat: Chat) -> Iterator[Row]:
+    """Yield the messages. One without a time gets that of the one before it, or the conversation's."""
+    time = chat.created or next((message.created for message in chat.messages if message.created), None)
+    for message in chat.messages:
+        time = message.created or time
+        row = {"role": message.role, "text": message.text, "name": message.name, "metadata": message.metadata}
+        yield {name: value for name, value in (row | {"created": time}).items() if value}
+
+
+def _find_new(stored: Sequence[Message], chat: Chat) -> list[int] | None:
+    """Return the places of the messages that are not stored yet, or None if the stored ones are another chat."""
+    numbers = _match_messages(stored, chat.messages)
+    present = {message.number for message in stored}
+    new: list[int] = []
+    waiting: list[int] = []
+    for index, number in enumerate(numbers):
+        if number is None:
+            waiting.append(index)
+            continue
+        if number == 0 or number - 1 in present:  # else there is a gap: they were stored, and somebody erased them
+            new += waiting
+        waiting = []
+    new += waiting
+    unmatched = present.difference(numbers)
+    diverged = {"id": max(present, default=None) in unmatched, "excerpt": False, "guess": bool(unmatched)}
+    return None if new and diverged[chat.kind] else new
+
+
+def _match_messages(stored: Sequence[Message], messages: Sequence[ExportedMessage]) -> list[int | None]:
+    """Return for each message the number under which it is stored, or None. Equal messages are counted."""
+    index: defaultdict[tuple[str, str, datetime | None], deque[int]] = defaultdict(deque)
+    for old in stored:
+        index[old.role, old.text, old.created].append(old.number)
+        index[old.role, old.text, None].append(old.number)
+    taken: set[int] = set()
+
+    def take(message: ExportedMessage) -> int | None:
+        time = datetime.fromisoformat(message.created) if message.created else None
+        for text in (message.text, message.raw):
+            candidates = index.get((message.role, text, time))
+            while candidates:
+                if (number := candidates.popleft()) not in taken:
+                    taken.add(number)
+                    return number
+        return None
+
+    return [take(message) for message in messages]

@@ -1,0 +1,304 @@
+"""Exports as they are downloaded and saved: what is read from them, and what a repeated import stores."""
+
+import gzip
+import json
+import random
+import tracemalloc
+import uuid
+import zipfile
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.client.importer import Chat, ExportedMemory, Problem, files, import_items, json_stream, read_exports
+from mnemolog.client.importer.times import parse_time
+from mnemolog.domain.values.errors import Malformed
+from tests.unit.test_own_parsers import changed
+
+pytestmark = pytest.mark.unit
+AT = "2024-07-23T10:30:00+00:00"
+
+
+def chatgpt(*turns, name="c"):
+    nodes = {}
+    for n, (role, text, *more) in enumerate(turns):
+        message = {"author": {"role": role}, "content": {"content_type": "text", "parts": [text]}, **dict(*more)}
+        nodes[f"n{n}"] = {"parent": f"n{n - 1}", "message": message}
+    return {"id": name, "title": "Trip", "create_time": 1.7e9, "mapping": nodes, "current_node": f"n{len(turns) - 1}"}
+
+
+def claude(name, parent, sender, text, **more):
+    return {"uuid": name, "parent_message_uuid": parent, "sender": sender, "text": text, **more}
+
+
+def step(name, parent, role, content, **more):
+    return {
+        "uuid": name,
+        "parentUuid": parent,
+        "sessionId": "s",
+        "type": role,
+        "message": {"role": role, "content": content},
+        **more,
+    }
+
+
+def chat(*texts, **about):
+    return {"messages": [{"role": "user", "content": text} for text in texts], **about}
+
+
+MARKED = 'In \ue200entity\ue202["city","Köln"]\ue201. \ue200cite\ue202turn0search1\ue201'
+SAMPLES = {
+    "chatgpt.json": (
+        [
+            chatgpt(
+                ("user", "Where?"),
+                ("assistant", "search()", {"recipient": "web"}),
+                ("tool", "pages"),
+                ("assistant", MARKED),
+            )
+        ],
+        ["Where?", "In Köln."],
+    ),
+    "claude.json": (
+        [
+            {
+                "uuid": "c",
+                "chat_messages": [
+                    claude("a", "0", "human", "Paris?"),
+                    claude("b", "0", "human", "", attachments=[{"file_name": "a.txt", "extracted_content": "Rome"}]),
+                    claude(
+                        "c", "b", "assistant", "```\nThis block is not supported on your current device yet.\n```\nYes"
+                    ),
+                ],
+            },
+            {"conversations_memory": "**Work**\n\nA nurse.", "project_memories": {"p": "Keeps bees."}},
+        ],
+        ["a.txt:\nRome", "Yes", "A nurse.", "Keeps bees."],
+    ),
+    "transcript.jsonl": (
+        [
+            {"type": "summary", "summary": "A fix"},
+            step("a", None, "user", "Caveat", isMeta=True),
+            step("b", "a", "user", "Rewound"),
+            step("c", "b", "assistant", "Its answer"),
+            step("d", "a", "user", "Fix it\n<system-reminder>hidden</system-reminder>"),
+            step("e", "d", "user", [{"type": "tool_result", "content": "output"}]),
+            step("f", "e", "assistant", [{"type": "thinking", "thinking": "hm"}, {"type": "text", "text": "Done"}]),
+            step("g", "f", "user", "A subtask", isSidechain=True),
+        ],
+        ["Fix it", "Done"],
+    ),
+    "mem0.json": ({"results": [{"id": "m", "memory": "Tea", "categories": ["food"], "created_at": AT}]}, ["Tea"]),
+    "openmemory.json": (
+        {
+            "user": {"id": "7", "user_id": "ann"},
+            "categories": [{"id": "k", "name": "food"}],
+            "memories": [
+                {"id": "m", "user_id": "7", "content": "Tea", "state": "active", "category_ids": ["k"]},
+                {"id": "n", "user_id": "7", "content": "Gone", "state": "deleted"},
+            ],
+        },
+        ["Tea"],
+    ),
+    "memory.jsonl": (
+        [
+            {"name": "Ann", "entityType": "person", "observations": ["Has a cat"]},
+            {"from": "Ann", "to": "Acme", "relationType": "works_at"},
+        ],
+        ["Ann: Has a cat", "Ann works at Acme"],
+    ),
+    "sharegpt.json": (
+        [{"conversations": [{"from": "human", "value": "Hi"}, {"from": "gpt", "value": "Yo"}]}],
+        ["Hi", "Yo"],
+    ),
+    "chat.csv": ('Chats;;\n\nRole;Content;Created At\nuser;"a; ""b""\nc";23.07.2024 10:30\n;;\n', ['a; "b"\nc']),
+    "notes.md": ("---\ntags: x\n---\n# Food\n- Tea\n  - green\n\nNo\nnuts\n", ["Tea\n  - green", "No\nnuts"]),
+}
+
+
+def render(name, value):
+    if isinstance(value, str):
+        return value
+    if name.endswith("l"):
+        return "\n".join(json.dumps(one, ensure_ascii=False) for one in value)
+    return json.dumps(value, indent=1, ensure_ascii=False)
+
+
+def list_texts(items):
+    parts = (
+        item.messages if isinstance(item, Chat) else [item] for item in items if isinstance(item, Chat | ExportedMemory)
+    )
+    return [one.text for part in parts for one in part]
+
+
+@pytest.fixture
+def read(tmp_path):
+    def save_and_read(value, name="export.json"):
+        (tmp_path / name).write_bytes(value if isinstance(value, bytes) else render(name, value).encode())
+        return list(read_exports([tmp_path / name]))
+
+    return save_and_read
+
+
+@pytest.fixture(scope="module")
+def memory(tmp_path_factory):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("MNEMOLOG_MODEL", "hashing")
+        with Memory(tmp_path_factory.mktemp("memory")) as opened:
+            yield opened
+
+
+@pytest.fixture
+def user():
+    return uuid.uuid4().hex
+
+
+def list_chats(memory, user):
+    return sorted(
+        [one.text for one in memory.conversation(talk.name, user=user).messages()]
+        for talk in memory.conversations(user=user)
+    )
+
+
+@pytest.mark.parametrize("name", SAMPLES)
+def test_what_the_person_saw_is_read_however_the_file_was_saved(name, read, monkeypatch):
+    value, texts = SAMPLES[name]
+    clean, text = read(value, name), render(name, value)
+    assert list_texts(clean) == texts
+    assert not any(isinstance(item, Problem) for item in clean)
+    monkeypatch.setattr(files, "_BLOCK", 7)
+    monkeypatch.setattr(json_stream, "_LOOKAHEAD", 1)
+    for encoding, end in (("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-8", "\r")):
+        assert read(text.replace("\n", end).encode(encoding), name) == clean
+    assert read(gzip.compress(text.encode()), f"{name}.gz") == clean
+
+
+def replace_a_value(value, chance):
+    if isinstance(value, dict | list) and value and chance.random() < 0.85:
+        key = chance.choice(list(value) if isinstance(value, dict) else range(len(value)))
+        value = value.copy()
+        value[key] = replace_a_value(value[key], chance)
+        return value
+    return chance.choice([None, True, -1, 1e300, 10**400, "", "\ud83d", [], [[]], [None], {}, {"text": {}}])
+
+
+@pytest.mark.parametrize("name", SAMPLES)
+def test_a_damaged_export_gives_items_or_problems(name, read):
+    value, chance = SAMPLES[name][0], random.Random(name)
+    for _ in range(60):
+        for raw in (changed(render(name, value).encode(), chance), json.dumps(replace_a_value(value, chance)).encode()):
+            report = import_items(None, read(raw, name), user="ann")
+            assert report.messages or report.memories or report.problems, raw
+
+
+@pytest.mark.parametrize("name", ["mem0.json", "openmemory.json"])
+def test_categories_are_kept(name, read):
+    assert read(SAMPLES[name][0])[0].metadata == {"categories": ["food"]}
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        *(1721730600, 1721730600000, "1721730600000000", 45496.4375, {"$date": AT}, "20240723103000"),
+        *("2024-07-23 10:30:00 UTC", "2024/07/23 10:30", "23.07.2024 10:30", "7/23/24 10:30 AM", "23/07/2024 10:30"),
+        *("Tue, 23 Jul 2024 10:30:00 GMT", "July 23, 2024 at 3:30 AM PDT", "Tue Jul 23 2024 12:30:00 GMT+0200 (CEST)"),
+    ],
+)
+def test_times_are_read_in_common_spellings(value):
+    assert parse_time(value) == AT
+
+
+def test_a_time_is_never_guessed():
+    for value in ("01/02/2024", "yesterday", "10:30", "2024-07-23 10:30 IST"):
+        with pytest.raises(Malformed, match=value):
+            parse_time(value)
+    assert [parse_time("01/02/2024", day_first=first)[:10] for first in (True, False)] == ["2024-02-01", "2024-01-02"]
+
+
+def test_an_archive_is_read_up_to_its_limit_without_the_uploads(tmp_path, monkeypatch):
+    parts = [json.dumps([chatgpt(("user", name), name=name)]) for name in "ab"]
+    with zipfile.ZipFile(path := tmp_path / "export.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+        for name in ("chat.html", "file-1-upload.md", "__MACOSX/._conversations.json"):
+            archive.writestr(name, "not a chat")
+        for n, part in enumerate(parts):
+            archive.writestr(f"conversations-{n}.json", part)
+        archive.extractall(tmp_path / "unpacked")
+    monkeypatch.setattr(files, "MAX_UNPACKED", len("".join(parts)))
+    assert list_texts(read_exports([path])) == list_texts(read_exports([tmp_path / "unpacked"])) == ["a", "b"]
+    monkeypatch.setattr(files, "MAX_UNPACKED", len("".join(parts)) - 1)
+    with pytest.raises(Malformed, match="unpacks to more"):
+        next(read_exports([path]))
+
+
+@pytest.mark.parametrize("wrapper", ["[%s]", '{"count": 1, "results": [%s], "next": null}'])
+def test_one_long_line_is_streamed(wrapper, tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "_BLOCK", 1 << 16)
+    monkeypatch.setattr(json_stream, "_LARGE_PAGE", 1 << 16)
+    size = (path := tmp_path / "x.json").write_text(wrapper % ",".join([json.dumps(chat("word " * 4_000))] * 400))
+    tracemalloc.start()
+    try:
+        assert import_items(None, read_exports([path]), user="ann").new_messages == 400
+        assert tracemalloc.get_traced_memory()[1] < size / 5
+    finally:
+        tracemalloc.stop()
+
+
+def test_bad_items_are_named_and_the_rest_is_stored(memory, user, read):
+    refused = chat("a", "b", "x" * 1_100_000, "c", id="log")
+    refused["messages"][1]["name"] = "n" * 5_000
+    lines = [json.dumps(refused).encode(), b'{"role": oops}', b'{"memory": "K\xf6ln"}', json.dumps(chat("d")).encode()]
+    for _ in range(2):
+        problems = " ".join(import_items(memory, read(b"\n".join(lines)), user=user).problems)
+        assert all(part in problems for part in ("'log', message 2", "'log', message 3", "line 2", "3 is not UTF-8"))
+        assert list_chats(memory, user) == [["a", "c"], ["d"]]
+
+
+def test_a_chat_keeps_its_title_and_its_time(memory, user, read):
+    report = import_items(memory, read(SAMPLES["chatgpt.json"][0]), user=user)
+    (talk,) = memory.conversations(user=user)
+    assert (talk.title, talk.created.year, talk.updated.year, report.undated) == ("Trip", 2023, 2023, 0)
+
+
+def test_chats_that_look_alike_are_neither_mixed_nor_doubled(memory, user, read):
+    import_items(memory, read([chat("Hi", "a", "Bye"), chat("Hi", "b"), chat("Paris", id="edited")]), user=user)
+    later = [chat("Hi", "c", "Bye"), chat("Hi", "b", "more"), chat("Hi", "a", "Bye"), chat("Rome", id="edited")]
+    assert [import_items(memory, read(later), user=user).new_messages for _ in range(2)] == [5, 0]
+    assert list_chats(memory, user) == [
+        ["Hi", "a", "Bye"],
+        ["Hi", "b", "more"],
+        ["Hi", "c", "Bye"],
+        ["Paris"],
+        ["Rome"],
+    ]
+
+
+def test_a_chat_that_was_stored_with_its_marks_is_recognised(memory, user, read):
+    turns = [("user", "Where?"), ("assistant", "search()"), ("tool", "pages"), ("assistant", MARKED)]
+    memory.conversation("c", user=user).add_many([{"role": role, "text": text} for role, text in turns])
+    assert import_items(memory, read(SAMPLES["chatgpt.json"][0]), user=user).new_messages == 0
+
+
+def test_a_memory_follows_the_export_until_it_is_changed_here(memory, user, read):
+    def import_text(text):
+        import_items(memory, read([{"id": "m", "memory": text}]), user=user)
+        return [entry.text for entry in memory.list(user=user)]
+
+    assert [import_text(text) for text in ("Bonn", "Ulm", "Kiel")] == [["Bonn"], ["Ulm"], ["Kiel"]]
+    entry = memory.update(memory.list(user=user)[0].id, text="Jena")
+    assert import_text("Kiel") == import_text("Trier") == ["Jena"]
+    memory.retire(entry.id)
+    assert import_text("Kiel") == []
+
+
+def test_rows_of_another_person_never_go_to_the_user(memory, user, read):
+    rows = read(
+        [
+            {"memory": "Asthma", "user_id": "bob"},
+            {"role": "user", "content": "Mine", "user_id": "u1"},
+            {"role": "user", "content": "Bob's", "user_id": "bob"},
+            {"role": "assistant", "content": "To Bob"},
+        ]
+    )
+    (problem,) = import_items(memory, rows, user=user, from_user="u1").problems
+    assert "'bob'" in problem
+    assert (list_chats(memory, user), memory.list(user=user), memory.list(user="bob")) == ([["Mine"]], [], [])
