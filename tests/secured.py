@@ -24,7 +24,17 @@ USER, PASSWORD = "mnemolog", 'two words: "a/b@c#%d"'
 _PLAIN = "a-password"
 PASSWORDS = {USER: _PLAIN} | {
     role: f"{role}-password"
-    for role in ("sequencer", "projector", "vectors", "gateway", "retention", "extraction", "agent", "auditor")
+    for role in (
+        "router",
+        "sequencer",
+        "projector",
+        "vectors",
+        "gateway",
+        "retention",
+        "extraction",
+        "agent",
+        "auditor",
+    )
 }
 """Of Kafka's users: the first may do everything, the others what they are given a rule for."""
 _RULES = {

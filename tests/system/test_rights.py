@@ -8,12 +8,13 @@ import re
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, closing
 from dataclasses import replace
 from pathlib import Path
 
 import httpx
 import pytest
+from kafka import KafkaProducer
 from kafka.admin import (
     ACL,
     ACLOperation,
@@ -35,8 +36,10 @@ from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import kafka_options
 from mnemolog.workers.hosting.assignment import Assignment
+from mnemolog.workers.inbox.offsets import has_inbox, wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
+from tests.publishing import inbox_event
 from tests.secured import PASSWORDS, Secured
 from tests.system.sequencers import everything
 from tests.waiting import until
@@ -119,7 +122,9 @@ def roles(secured: Secured, tmp_path: Path) -> Iterator[Roles]:
 
 def test_the_rules_of_the_page_are_enough(roles: Roles) -> None:
     """Commands are decided and heard, views made, retention runs, and a large erasure comes to its end."""
-    logs = [roles.start(role, "worker", role) for role in ("sequencer", "projector", "retention", "extraction")]
+    logs = [
+        roles.start(role, "worker", role) for role in ("sequencer", "projector", "retention", "extraction", "router")
+    ]
     port = free_port()
     logs.append(roles.start("gateway", "serve", "--runtime", "kafka", "--no-auth", "--port", str(port)))
     given = roles.options("agent")
@@ -140,6 +145,12 @@ def test_the_rules_of_the_page_are_enough(roles: Roles) -> None:
     assert httpx.post(url, json=new, timeout=60).status_code == 201
     assert httpx.get(url, params={"$filter": "agentID eq 'a' and invokerID eq 'i'"}, timeout=60).is_success
     until(lambda: "mnemolog.extraction works on partitions [0]" in logs[3].read_text(), pause=0.5)
+    with closing(KafkaProducer(bootstrap_servers=roles.cluster.servers, **given)) as producer:
+        for value in (b"unreadable", inbox_event("1")):
+            producer.send(roles.cluster.topic("memory.inbox"), value).get(60)
+    for role in ("gateway", "retention"):
+        assert asyncio.run(has_inbox(own := replace(roles.cluster, options=roles.options(role))))
+        asyncio.run(wait_forwarded(own, 120))
     roles.stack.close()  # with that, the gateway writes what was read to the usage log
     for log in logs:
         assert "AuthorizationFailed" not in log.read_text()
