@@ -12,7 +12,7 @@ groups:
           runbook: docs/operations.md#mnemologdown
 
       - alert: MnemologPartitionStands
-        expr: min by (role, partition) (mnemolog_partition_works) == 0
+        expr: max by (role, partition) (mnemolog_partition_works) == 0  # a standby reports 0 beside the owner
         for: 2m
         labels: {severity: critical}
         annotations:

@@ -149,7 +149,8 @@ def test_the_rules_of_the_page_are_enough(roles: Roles) -> None:
         for value in (b"unreadable", inbox_event("1")):
             producer.send(roles.cluster.topic("memory.inbox"), value).get(60)
     for role in ("gateway", "retention"):
-        assert asyncio.run(has_inbox(own := replace(roles.cluster, options=roles.options(role))))
+        own = replace(roles.cluster, options=roles.options(role))
+        assert asyncio.run(has_inbox(own))
         asyncio.run(wait_forwarded(own, 120))
     roles.stack.close()  # with that, the gateway writes what was read to the usage log
     for log in logs:

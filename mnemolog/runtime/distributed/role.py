@@ -43,6 +43,7 @@ class WorkerRole:
         Processes with the same `group` share the partitions. Its default is the role's name.
         """
         self.name = name
+        self.idle = False
         self._settings = settings
         self._topic = topic
         self._opened = opened

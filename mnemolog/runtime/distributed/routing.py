@@ -30,7 +30,6 @@ class RouterRole(WorkerRole):
     def __init__(self, settings: Settings, watch: Watch) -> None:
         """Does not connect yet."""
         super().__init__(settings, "router", INBOX, partial(_open_work, watch))
-        self._idle = False
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
@@ -50,7 +49,7 @@ class RouterRole(WorkerRole):
     @property
     def joined(self) -> bool:
         """Whether it has its share, which is empty without an inbox."""
-        return self._idle or super().joined
+        return self.idle or super().joined
 
     async def _find_inbox(self) -> bool:
         try:
@@ -58,9 +57,9 @@ class RouterRole(WorkerRole):
         except Unavailable as error:
             _log.warning("the router waits: %s", error)
             return False
-        if not found and not self._idle:
+        if not found and not self.idle:
             _log.info("the router idles: it sees no topic %s; mnemolog topics create makes it", INBOX)
-        self._idle = not found
+        self.idle = not found
         return found
 
 

@@ -82,6 +82,11 @@ class MonitoredRole(Protocol):
         ...
 
     @property
+    def idle(self) -> bool:
+        """Whether the deployment has no work for it, so that its lack of partitions must raise no alert."""
+        ...
+
+    @property
     def waiting(self) -> str:
         """What it waits for while it has no partitions."""
         ...
@@ -99,6 +104,7 @@ class LocalRole:
     """A role within a server. Its partitions are always assigned."""
 
     joined = True
+    idle = False
     waiting = ""
 
     def __init__(self, name: str, conditions: Sequence[PartitionHealth], end: Callable[[int], Awaitable[int]]) -> None:
@@ -142,6 +148,8 @@ class Standing:
         A transaction marker of a publisher at the end of the command topic counts as one offset.
         """
         for role in roles:
+            if role.idle:
+                continue
             conditions = role.conditions()
             self._shares.labels(role.name).set(len(conditions))
             gaps = await asyncio.gather(*(_gap(role, condition) for condition in conditions))
