@@ -24,9 +24,11 @@ def create_client(url: str, *, timeout: float, verify: ssl.SSLContext | None = N
     return httpx2.Client(**_build_options(url, timeout, verify))
 
 
-def create_async_client(url: str, *, timeout: float, verify: ssl.SSLContext | None = None) -> httpx2.AsyncClient:
-    """Return the same as `create_client`, for one event loop."""
-    return httpx2.AsyncClient(**_build_options(url, timeout, verify))
+def create_async_client(
+    url: str, *, timeout: float, verify: ssl.SSLContext | None = None, proxies: bool = True
+) -> httpx2.AsyncClient:
+    """Return the same as `create_client`, for one event loop. Without `proxies` it always connects directly."""
+    return httpx2.AsyncClient(**_build_options(url, timeout, verify) | ({} if proxies else {"trust_env": False}))
 
 
 def create_ssl_context(url: str) -> ssl.SSLContext:
