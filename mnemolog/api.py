@@ -121,6 +121,27 @@ ROUTES: Mapping[str, Route] = {
         "DELETE", "/conversations/{name}", "conversations_delete", "Erase a conversation", status=204, errors=(404, 409)
     ),
     "people.page": Route("GET", "/people", "people_list", "The people of whom anything is kept, by name, and how much"),
+    "people.get": Route(
+        "GET",
+        "/people/{user}",
+        "people_show",
+        "Show a person's agents, spaces, sessions and credentials",
+        errors=(404,),
+    ),
+    "people.preview": Route(
+        "GET", "/people/{user}/erasure", "people_preview", "Count what erasing a person would take; name similar users"
+    ),
+    "people.hold": Route(
+        "PUT",
+        "/people/{user}/hold",
+        "people_hold",
+        "Keep all of a person from being deleted, by anybody and by retention, until it is released",
+        errors=(404,),
+        example={"reason": "case 2026-17"},
+    ),
+    "people.release": Route(
+        "DELETE", "/people/{user}/hold", "people_release", "Release a person's hold", status=204, errors=(404,)
+    ),
     "people.erase": Route(
         "DELETE",
         "/people/{user}",

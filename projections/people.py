@@ -120,22 +120,6 @@ class StorePeople:
             "credentials": [_export_row(one._asdict()) for one in person.credentials],
         }
 
-    async def things(self, tenant: str, person: KnownPerson) -> Sequence[str]:
-        """Return the keys of all rows that are erased with a person."""
-        wanted = Filter(invoker=person.user, retired=None)
-        found = [keys.memory(tenant, row["id"]) for row in await self._queries.memories(tenant, wanted, 0, None)]
-        found += [keys.message(tenant, row["id"]) for row in await self._queries.messages(tenant, wanted, 0, None)]
-        own = {space.id for space in person.spaces}
-        found += [keys.space(tenant, space) for space in sorted(own)]
-        inside = [session["id"] for session in await self._sessions_in(tenant, own)]
-        found += [keys.session(tenant, one) for one in inside]
-        for one in person.sessions:
-            if one.space not in own and one.own:
-                found.append(keys.session(tenant, one.id))
-            elif one.space not in own:
-                found += [keys.event(tenant, one.id, sequence) for sequence in one.said]
-        return found
-
     async def notes(self, tenant: str | None = None, user: str | None = None) -> Sequence[Note]:
         """Return legal holds and erasures under way, of one person, a tenant or all tenants, oldest first."""
         index = keys.PERSONS if tenant is None else keys.index("persons", tenant, *([] if user is None else [user]))

@@ -252,6 +252,29 @@ def check_slot(slot: int, links: Sequence[bytes], one: Mapping[str, Any], name: 
 # ---- receipts --------------------------------------------------------------------------------------------------------
 
 
+def describe_remainder(one: Mapping[str, Any]) -> str:
+    """Return an item of a receipt's `remains` as text."""
+    where = f", partitions {one['partitions']}" if one["partitions"] else ""
+    until = f"; until about {one['until']}" if one["until"] else ""
+    return f"{one['amount']} left in the {one['place']}{where}: {one['why']}{until}"
+
+
+def _check_search(receipt: Mapping[str, Any], things: int) -> str:
+    """Return where nothing was found, and where nobody looked. Raises Refused if something was found."""
+    refuse_if("log" not in receipt["left"], "the log itself was not searched")
+    left = {where: count for where, count in receipt["left"].items() if count}
+    reasons = "".join(f"; {describe_remainder(one)}" for one in receipt.get("remains", ()))
+    refuse_if(left, f"erased data is still there: {left}{reasons}")
+    looked = ", ".join(receipt["left"])
+    said = f"; nothing is left in what was searched ({looked}) on {receipt['created']}"
+    said += "".join(f"; not searched: {place}" for place in receipt.get("unseen", ()))
+    if "not_covered" in receipt:
+        said += f"; not covered: {receipt['not_covered']}"
+    elif things:
+        said += "; this receipt is from an earlier version, which could miss a person's data on Kafka: make a new one"
+    return said
+
+
 def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapping[str, Any]]) -> str:
     """Check the receipt of an erasure; return what it proves. Raises Refused. The caller has checked `heads`.
 
@@ -319,14 +342,9 @@ def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapp
         later and not agreed,
         "all heads are newer than the receipt, and none can be compared with it: ask for a new receipt",
     )
-    refuse_if("log" not in receipt["left"], "the log itself was not searched")
-    left = {where: count for where, count in receipt["left"].items() if count}
-    refuse_if(left, f"erased data is still there: {left}")
-    looked = ", ".join(receipt["left"])
     what = stream if entry is None else f"{entry} in {stream}"
     said = f"{len(about)} facts of {what} are erased" + (f", with {things} records of this person" if things else "")
-    said += f"; nothing is left in what was searched ({looked}) on {receipt['created']}"
-    said += "".join(f"; not searched: {place}" for place in receipt.get("unseen", ()))
+    said += _check_search(receipt, things)
     actors = {fact["headers"]["actor"] for fact in receipt["erasures"]}
     askers = sorted(actor for actor in actors if not actor.startswith("worker/"))
     said += f"; asked for by {', '.join(askers)}" if askers else ""

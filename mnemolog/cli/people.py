@@ -7,144 +7,142 @@ import asyncio
 import json
 import shlex
 import sys
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from mnemolog.audit.fact_index import FactIndex
-from mnemolog.audit.past.earlier import earlier
+from mnemolog.cli.erase import wait_for_eraser
 from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
 from mnemolog.cli.terminal.tables import escaped
-from mnemolog.domain.person_copy import changeable, completed, page
-from mnemolog.domain.ports.people import KnownPerson
-from mnemolog.domain.ports.usage import UsageScope
+from mnemolog.domain.person_copy import page
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.outcomes import Rejected
-from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import audited, operator
-from mnemolog.runtime.operator import ACTOR, CommandRejected, Operator
-from mnemolog.runtime.operator_reads import shown
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.progress_bar import Bar
-from mnemolog.runtime.retention.people import ErasablePeople
+from mnemolog.domain.values.times import from_text
+from mnemolog.runtime.bootstrap import open_services
+from mnemolog.runtime.deployment import deployment
+from mnemolog.runtime.operator import operator_context
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.context import Context
+from mnemolog.service.models import parse_request
+from mnemolog.service.people_models import NewHold, PeopleQuery, Person, PersonPreview, PersonRef
+from mnemolog.service.services import Services
 
 _PAGE = 1_000
-_LOOK = 0.1
 
 
 async def people(settings: Settings, options: argparse.Namespace) -> int:
-    """Run the command; return the exit code. What it has shown is recorded in the usage log."""
-    if options.verb == "list":
-        async with operator(settings) as held:
-            count = await _list(ErasablePeople(held.propose, held.people), options)
-        await shown(settings, {options.tenant: count} if count else {})
-        return 0
-    code = await _one(settings, options)
-    if options.verb in {"show", "export"}:
-        await shown(settings, {options.tenant: 1}, UsageScope(invoker=options.user))
-    return code
-
-
-async def _one(settings: Settings, options: argparse.Namespace) -> int:
-    async with operator(settings) as held:
-        found = ErasablePeople(held.propose, held.people)
-        if options.verb == "release":
-            if not await found.release(options.tenant, ACTOR, options.user):
-                message = f"{options.user} is not held"
-                raise CommandRejected(message)
-            sys.stdout.write(f"{options.user} is released\n")
-            return 0
-        person = await found.person(options.tenant, options.user)
-        if not person.known:
-            message = f"nothing is kept of {options.user}"
-            raise CommandRejected(message)
+    """Run the command; return the exit code."""
+    ctx, who = operator_context(options.tenant), PersonRef(user=getattr(options, "user", ""))
+    if options.verb == "erase" and not options.dry_run:
+        return await _erase(settings, ctx, who, options)
+    async with open_services(settings, deployment(settings)) as services:
         match options.verb:
+            case "list":
+                await _list(services, ctx, in_json=options.json)
             case "show":
-                _put(None, _said(person, as_json=options.json))
+                person = await services.people.get(ctx, who)
+                _put(None, _dump_json(_person_as_json(person)) if options.json else _describe_person(person))
             case "export":
-                copy = await found.copy(options.tenant, options.user)
-                async with audited(settings) as here:
-                    ids = changeable(copy)
-                    selection = await FactIndex(operator.store, here.partitions).streams(options.tenant, ids)
-                    copy = completed(
-                        copy, await earlier(selection.reader(here.log), list(selection.partitions), options.tenant, ids)
-                    )
-                text = page(copy) if options.text else json.dumps(copy, ensure_ascii=False, indent=2) + "\n"
-                _put(options.out, text)
+                copy = (await services.people.export(ctx, who)).model_dump()
+                _warn_of_similar(copy.pop("similar"), "exported")  # the copy is handed over, and these may be others
+                _put(options.out, page(copy) if options.text else _dump_json(copy))
             case "hold":
-                await found.hold(options.tenant, ACTOR, options.user, options.reason)
-                sys.stdout.write(
-                    f"{options.user} is held: no data about this person is deleted until the hold is released\n"
-                )
+                await services.people.hold(ctx, parse_request(NewHold, {"user": who.user, "reason": options.reason}))
+                _put(None, f"{who.user} is held: no data about this person is deleted until the hold is released")
+            case "release":
+                await services.people.release(ctx, who)
+                _put(None, f"{who.user} is released")
             case _:
-                return await _erase(settings, held, found, options)
+                _print_preview(await services.people.preview(ctx, who), in_json=options.json)
     return 0
 
 
-async def _list(found: ErasablePeople, options: argparse.Namespace) -> int:
-    """Print the people; return how many there are."""
-    after, count = "", 0
-    while some := await found.people(options.tenant, after, _PAGE):
-        for one in some:
-            plain = one._asdict()
-            counts = ", ".join(f"{count} {name}" for name, count in plain.items() if name != "user" and count)
-            text = json.dumps(plain, ensure_ascii=False) if options.json else f"{one.user}: {counts}"
+async def _list(services: Services, ctx: Context, *, in_json: bool) -> None:
+    after: str | None = ""
+    while after is not None:
+        found = await services.people.page(ctx, PeopleQuery(after=after, limit=_PAGE))
+        for one in found.items:
+            counts = _describe_counts(one.model_dump(exclude={"user"}))
+            text = json.dumps(one.model_dump(), ensure_ascii=False) if in_json else f"{one.user}: {counts}"
             sys.stdout.write(f"{escaped(text)}\n")
-        after, count = some[-1].user, count + len(some)
-    return count
+        after = found.next
 
 
-async def _erase(settings: Settings, held: Operator, found: ErasablePeople, options: argparse.Namespace) -> int:
+async def _erase(settings: Settings, ctx: Context, who: PersonRef, options: argparse.Namespace) -> int:
     """Erase a person, and wait until the facts are gone; with `--receipt`, write the proof."""
     from mnemolog.cli.audit.proof import prove
     from mnemolog.runtime.retention.auditor_key import load_key
 
     if options.receipt is not None:
         load_key(settings)  # checks the key now, because afterwards it would be too late
-    begun = now()
-    erased = await found.erase(options.tenant, ACTOR, options.user)
-    if isinstance(erased, Rejected):
-        raise CommandRejected(erased.detail)
-    with Bar() as bar:
-        while waiting := [one for one in await held.due.hidden_of(options.tenant) if one.since >= begun]:
-            bar.tell("hidden and being erased", len(waiting), 0)
-            await asyncio.sleep(_LOOK)
-    counts = erased._asdict()
-    said = ", ".join(f"{count} {name}" for name, count in counts.items() if name != "id" and count) or "nothing yet"
-    sys.stdout.write(json.dumps(counts) + "\n" if options.json else f"erased: {said} (erasure {erased.id})\n")
-    if any(note.id == erased.id for note in await held.people.notes(options.tenant, options.user)):
+    ctx.idempotency_key = options.idempotency_key
+    async with open_services(settings, deployment(settings)) as services:
+        result = await services.people.erase(ctx, who)
+        await wait_for_eraser(services, ctx)
+    counts = result.erased.model_dump()
+    if options.json:
+        _put(None, json.dumps({"id": result.id, **counts, **result.model_dump(exclude={"erased"})}))
+    else:
+        _put(None, f"erased: {_describe_counts(counts)} (erasure {result.id})")
+    _warn_of_similar(result.similar, "erased")
+    if not result.compared:
+        sys.stderr.write("not all users were checked for similar names; --dry-run checks all\n")
+    if not result.done:
         sys.stderr.write(
-            f"not all: what `mnemolog people show {shlex.quote(options.user)}` still lists is shared with somebody"
-            " under a legal hold; the server erases it when that hold is released. There is no receipt before.\n"
+            f"not all: the legal hold of {escaped(', '.join(result.held))} keeps"
+            f" {_describe_counts(result.left.model_dump())} until it is released. There is no receipt before.\n"
         )
         return 1
     if options.receipt is None:
         return 0
-    named = argparse.Namespace(stream=f"{options.tenant}/person/{erased.id}", event=None, out=options.receipt)
+    named = argparse.Namespace(stream=f"{options.tenant}/person/{result.id}", event=None, out=options.receipt)
     return await prove(settings, named)
 
 
-def _said(person: KnownPerson, *, as_json: bool) -> str:
-    if as_json:
-        return json.dumps(_plain(person), ensure_ascii=False, indent=2) + "\n"
+def _print_preview(preview: PersonPreview, *, in_json: bool) -> None:
+    counts = {"memories": preview.memories, "messages": preview.messages, **preview.found.model_dump()}
+    _put(None, _dump_json(preview.model_dump()) if in_json else f"would go: {_describe_counts(counts)}")
+    _warn_of_similar(preview.similar, "included")
+    if preview.held:
+        share = "all" if preview.user in preview.held else "some"
+        sys.stderr.write(f"the legal hold of {escaped(', '.join(preview.held))} keeps {share} of it\n")
+
+
+def _warn_of_similar(names: Sequence[str], verb: str) -> None:
+    if names:
+        sys.stderr.write(f"not {verb}, but perhaps the same person: {escaped(shlex.join(names))}\n")
+
+
+def _describe_counts(counts: Mapping[str, int]) -> str:
+    def inflect(noun: str, count: int) -> str:
+        return noun.replace("ies", "y").removesuffix("s") if count == 1 else noun
+
+    return ", ".join(f"{count} {inflect(noun, count)}" for noun, count in counts.items() if count) or "nothing"
+
+
+def _describe_person(person: Person) -> str:
     lines = [person.user]
     if person.hold is not None:
-        why = f": {person.hold.reason}" if person.hold.reason else ""
-        lines.append(f"  held since {to_text(person.hold.created)}{why}")
-    lines += [f"  {kept.agent}: {kept.memories} memories, {kept.messages} messages" for kept in person.agents]
+        lines.append(f"  held since {person.hold.created}" + (f": {person.hold.reason}" if person.hold.reason else ""))
+    lines += [f"  {one.agent}: {_describe_counts(one.model_dump(exclude={'agent'}))}" for one in person.agents]
     lines += [f"  memory space {space.id} {space.description or ''}".rstrip() for space in person.spaces]
     for one in person.sessions:
-        lines.append(
-            f"  session {one.id} of {one.owner}, {len(one.said)} events" + ("" if one.own else " of this person")
-        )
+        lines.append(f"  session {one.id} of {one.owner}, {one.said} events" + ("" if one.own else " of this person"))
     lines += [f"  {one.kind} {one.id}" for one in person.credentials]
-    return "\n".join(lines) + "\n"
+    return "\n".join(lines)
 
 
-def _plain(person: KnownPerson) -> dict[str, Any]:
-    rows = {name: getattr(person, name) for name in ("agents", "spaces", "sessions", "credentials")}
-    plain = {name: [row._asdict() for row in found] for name, found in rows.items()}
-    return {"user": person.user, "hold": person.hold and person.hold._asdict(), **plain}
+def _person_as_json(person: Person) -> dict[str, Any]:
+    """Return the form that scripts rely on: `created` in µs, beside `created_at`, and `said` as a list."""
+    document = person.model_dump()
+    for row in filter(None, [document["hold"], *document["spaces"], *document["sessions"], *document["credentials"]]):
+        row["created_at"], row["created"] = row["created"], from_text(row["created"])
+    for row in document["sessions"]:
+        row["said"] = row.pop("sequences")
+    return document
+
+
+def _dump_json(document: object) -> str:
+    return json.dumps(document, ensure_ascii=False, indent=2) + "\n"
 
 
 def _put(out: Path | None, text: str) -> None:
@@ -179,6 +177,8 @@ def add_people(parser: argparse.ArgumentParser) -> None:
         if verb == "hold":
             command.add_argument("--reason", help="the reason, such as a case number")
         if verb == "erase":
+            command.add_argument("--dry-run", action="store_true", help="only show what would be erased")
+            command.add_argument("--idempotency-key", metavar="KEY", help="a repeat with it spares what is newer")
             command.add_argument("--receipt", type=Path, metavar="FILE", help="write a signed proof here")
             command.add_argument(
                 "--key", dest="audit_key", metavar="FILE", help="the auditor's key for it, from `audit sign`"

@@ -44,7 +44,7 @@ from mnemolog.producers.signing import KeyFile, Signer, spoken_as
 from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, parsed, slot_for
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder, SequencingLock
-from mnemolog.runtime.embedded.operator import decide_all
+from mnemolog.runtime.embedded.operator import decide_all, finish_erasures
 from mnemolog.runtime.embedded.views import open_views
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.settings.loading import at_home
@@ -86,6 +86,7 @@ class LocalTransport:
         signatory = Signatory(settings)
         self._encode, self._signs = signatory.encode, signs or signatory.headers
         self._tenant, self._actor = tenant, actor
+        self._settings = settings
         self._loop = asyncio.Runner()
         self._store = self._loop.run(open_views(self._folder))
         self._log = self._folder.log()
@@ -136,6 +137,7 @@ class LocalTransport:
         self.flush()
         self._loop.run(self._store.close())
         self._loop.run(self._log.close())
+        self._loop.run(finish_erasures(self._settings))
         self._loop.close()
 
     def _hear(self) -> bool:

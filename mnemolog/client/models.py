@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime
@@ -103,7 +104,9 @@ class Person:
 class Forgotten:
     """What an erasure has hidden: the number of agents, memory spaces, own sessions, and events in others' sessions.
 
-    `id` identifies the erasure, for a receipt. `credentials` is the number of revoked ones.
+    `id` identifies the erasure, for a receipt. `credentials` is the number of revoked ones. If it is not `done`,
+    the legal holds of the people in `held` keep what `left` counts, which stays readable until they are released.
+    `similar` are other users whose names contain this one, such as `memories.ann`; they were not erased.
     """
 
     id: str | None
@@ -112,6 +115,10 @@ class Forgotten:
     sessions: int
     events: int
     credentials: int
+    done: bool = True
+    left: Mapping[str, int] = field(default_factory=dict, hash=False)
+    held: tuple[str, ...] = ()
+    similar: tuple[str, ...] = ()
 
 
 class Page(list[T], Generic[T]):
@@ -175,8 +182,17 @@ def person(said: Mapping[str, Any]) -> Person:
 
 def forgotten(said: Mapping[str, Any]) -> Forgotten:
     """Return the result of an erasure."""
-    erased = {name: said["erased"][name] for name in Forgotten.__annotations__ if name != "id"}
-    return Forgotten(id=said.get("id"), **erased)
+    result = Forgotten(
+        said.get("id"),
+        **{name: said["erased"][name] for name in ("agents", "spaces", "sessions", "events", "credentials")},
+        done=said.get("done", True),
+        left={name: count for name, count in said.get("left", {}).items() if count},
+        held=tuple(said.get("held", ())),
+        similar=tuple(said.get("similar", ())),
+    )
+    if not result.done:
+        logging.getLogger(__name__).warning("erasure %s is not complete: a legal hold keeps %s", result.id, result.left)
+    return result
 
 
 def versions(said: Mapping[str, Any]) -> list[Version]:

@@ -191,7 +191,8 @@ class Memory:
     def forget(self, *, user: Name) -> Forgotten:
         """Erase all data about a user, of all agents: memories, conversations, sessions, credentials.
 
-        When this returns, the data is hidden. It is gone from all files soon after. Raises NotFound if there is none.
+        When this returns, the data is hidden, except for what others' legal holds keep: see `Forgotten.done`. In a
+        folder it is gone from all files by the end of `close`. Raises NotFound if there is none.
         """
         return self.send(requests.forget(user))
 

@@ -181,49 +181,6 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         messages=_NUMBER,
         usageLogs=_NUMBER,
     ),
-    "ErasurePreview": _resource(
-        {"kind": "owner", "asOf": _AT, "memories": 12, "messages": 40, "spaces": 0, "usageLogs": 3},
-        kind=_TEXT,
-        asOf=_TIME,
-    ),
-    "Erasure": _resource({"kind": "owner", "id": _ID}, kind=_TEXT, id=_TEXT),
-    "Held": _resource(
-        {"user": "ada", "hold": {"reason": "case 2026-17", "created": _AT}}, user=_TEXT, hold={"type": "object"}
-    ),
-    "Person": _resource(
-        {
-            "user": "ada",
-            "hold": None,
-            "agents": [{"agent": "planner", "memories": 12, "messages": 40}],
-            "spaces": [{"id": _ID, "description": "Planning", "created": _AT}],
-            "sessions": [{"id": _ID, "space": _ID, "owner": "support", "own": True, "said": 9, "created": _AT}],
-            "credentials": [{"kind": "token", "id": "tk-1", "created": _AT}],
-        },
-        user=_TEXT,
-        hold={"type": ["object", "null"]},
-        agents=_ROWS,
-        spaces=_ROWS,
-        sessions=_ROWS,
-        credentials=_ROWS,
-    ),
-    "PersonCopy": _resource(
-        {
-            "user": "ada",
-            "memories": [
-                {"id": _ID, "agent": "planner", "content": "Ada prefers dark mode.", "created": _AT, "earlier": _OLD}
-            ],
-            "messages": [],
-            "spaces": [],
-            "sessions": [],
-            "credentials": [],
-        },
-        user=_TEXT,
-        memories=_ROWS,
-        messages=_ROWS,
-        spaces=_ROWS,
-        sessions=_ROWS,
-        credentials=_ROWS,
-    ),
     "Grant": _resource({"grant": "{…}", "ends": "2026-11-26T09:30:00.000000Z"}, grant=_TEXT, ends=_TEXT),
     "Token": _resource(
         {"access_token": "eyJ…", "token_type": "bearer", "expires_in": 43_199, "scope": "memory", "jti": _ID},

@@ -12,23 +12,18 @@ from typing import Any, NoReturn, cast
 
 from mnemolog.audit.fact_index import FactIndex
 from mnemolog.audit.service import LogAudits
-from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.search import Search
 from mnemolog.domain.ports.storage import Embedder, Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.errors import MnemologError, Unavailable
-from mnemolog.domain.values.outcomes import Outcome
-from mnemolog.projections.people import StorePeople
 from mnemolog.projections.projector import project
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.projections.retention_index import StoreDue
 from mnemolog.runtime.ports import Deployment
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.retention.people import ErasablePeople
-from mnemolog.runtime.retention.tenant_erasure import TenantErasure
 from mnemolog.runtime.retention.usage_log import recorder
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import CommandBus, Propose
+from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.service.ports import Ports, Readiness
 from mnemolog.service.read_counter import Recorder
 from mnemolog.service.services import Services
@@ -52,12 +47,9 @@ def build_services(backend: Backend) -> Services:
     """Return the use cases on a backend."""
     deployment, store, partitions = backend.deployment, backend.store, backend.deployment.partitions
     queries = StoreQueries(store, partitions)
-
-    async def submit(envelope: Envelope) -> Outcome:
-        return (await backend.propose([envelope]))[0]
-
+    bus, settings = CommandBus(backend.propose, secrets.token_bytes), backend.settings
     ports = Ports(
-        bus=CommandBus(backend.propose, secrets.token_bytes),
+        bus=bus,
         queries=queries,
         search=backend.search,
         audits=LogAudits(deployment.log, FactIndex(store, partitions), project, backend.embedder),
@@ -65,8 +57,11 @@ def build_services(backend: Backend) -> Services:
         clock=now,
         entropy=secrets.token_bytes,
         recorder=backend.recorder,
-        people=ErasablePeople(backend.propose, StorePeople(store, partitions)),
-        erase_tenant=TenantErasure(submit, queries, StoreDue(store, partitions), deployment.usage),
+        people=ErasablePeople(bus, store, partitions),
+        command_ends=deployment.command_ends,
+        # On Kafka, looking for them means reading the whole topic.
+        search_texts=settings.runtime != "kafka" or settings.usage == "queries" or isinstance(backend.search, _NoIndex),
+        open_usage=deployment.usage,
     )
     return Services(ports)
 

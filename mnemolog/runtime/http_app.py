@@ -14,7 +14,7 @@ from mnemolog.runtime.bootstrap import Backend
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.console.changes import LogChanges
 from mnemolog.runtime.console.links import Links
-from mnemolog.runtime.console.oversight import Places, StoreOversight
+from mnemolog.runtime.console.oversight import StoreOversight
 from mnemolog.runtime.console.receipts import ErasureReceipts
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.tenants import choose_tenant
@@ -33,7 +33,6 @@ def build_app(  # noqa: PLR0913 -- what only a server has
     token_key: bytes,
     signatory: Signatory,
     receipts: ErasureReceipts,
-    places: Places,
     metrics: RenderMetrics,
     integrity: ReadIntegrity | None = None,
 ) -> ASGIApp:
@@ -54,7 +53,7 @@ def build_app(  # noqa: PLR0913 -- what only a server has
         grants=signatory.grant if signatory.grants else None,
         redeem_link=Links(settings.data).take,
         changes=LogChanges(log, store, partitions),
-        oversight=StoreOversight(settings, log, store, places, usage.uses, receipts, now, partitions),
+        oversight=StoreOversight(settings, store, services.ports.people, usage.uses, receipts, now, partitions),
         integrity=integrity,
     )
     return create_app(gateway)

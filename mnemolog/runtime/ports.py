@@ -9,13 +9,14 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol, TypedDict
 
+from mnemolog.audit.proof.slot_scan import Footprint
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log, Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.process.progress_bar import Bar
-from mnemolog.runtime.retention.remains import NotPurged
+from mnemolog.runtime.retention.remains import NotPurged, Remainder
 
 
 class Heard(NamedTuple):
@@ -83,6 +84,14 @@ class Deployment(Protocol):
 
     def outcomes(self, last: int) -> AsyncIterator[Sequence[Heard]]:
         """Yield the newest outcomes, then new ones as they come, for ever. Raises Unavailable."""
+        ...
+
+    async def command_ends(self) -> Sequence[int]:
+        """Return, for each partition, the offset after all acknowledged commands. Raises Unavailable."""
+        ...
+
+    async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
+        """Return what log, commands and files have of an erasure. `commands` is their number, if that is known."""
         ...
 
     async def uncleaned(self) -> Sequence[NotPurged]:

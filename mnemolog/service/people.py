@@ -1,85 +1,192 @@
-"""List and erase people. A person's credential sees only this person, and cannot erase: that changes others' spaces."""
+"""Use cases about people: list, show, export, hold and erase them.
+
+A person's credential can only see this person. It cannot erase the person, because that also changes others' spaces.
+"""
 
 from __future__ import annotations
 
-from mnemolog.domain.ports import people
-from mnemolog.domain.values.outcomes import Rejected
+import asyncio
+from typing import Any, NamedTuple
+
+from mnemolog.domain.aggregates.person import Extent, is_held
+from mnemolog.domain.person_copy import changeable, completed
+from mnemolog.domain.ports.people import KnownPerson
+from mnemolog.domain.ports.usage import UsageWanted
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.schema import NAME_LIMIT, Json
+from mnemolog.domain.values.streams import kind_of
+from mnemolog.domain.values.times import to_text
+from mnemolog.projections.person_records import before_edge
 from mnemolog.service.context import Context
-from mnemolog.service.errors import Failure, ServiceError, missing, refused
-from mnemolog.service.models import RequestModel, ResultModel
-from mnemolog.service.paging import Cursor, Limit
+from mnemolog.service.errors import ServiceError, missing, refused
+from mnemolog.service.holds import name_holders
+from mnemolog.service.people_models import (
+    ErasureCounts,
+    Held,
+    NewHold,
+    PeoplePage,
+    PeopleQuery,
+    Person,
+    PersonCopy,
+    PersonErased,
+    PersonPreview,
+    PersonRef,
+    PersonSummary,
+)
 from mnemolog.service.use_case import UseCases, use_case
 
+_COMPARED = 10_000
+"""The most names that an erasure compares with the person's, so that it stays fast in a large tenant."""
+_NAMED = 10
 _NOUN = "person"
 
 
-class PeopleQuery(RequestModel):
-    """Which people to list."""
-
-    after: Cursor = None
-    limit: Limit = 100
-
-
-class PersonName(RequestModel):
-    """A person."""
-
-    user: str
-
-
-class PersonSummary(ResultModel):
-    """How much is kept of a person."""
-
-    user: str
-    memories: int
-    messages: int
-    spaces: int
-    sessions: int
-
-
-class PeoplePage(ResultModel, title="People"):
-    """A page of people, by name."""
-
-    items: list[PersonSummary]
-    next: str | None
-
-
-class PersonErased(ResultModel):
-    """An erasure, and how much it has hidden."""
-
-    id: str
-    erased: dict[str, int]
-
-
 class People(UseCases):
-    """The use cases of people."""
+    """The people of a tenant."""
 
     @use_case()
     async def page(self, ctx: Context, request: PeopleQuery) -> PeoplePage:
-        """List the people about whom there is data, by name."""
-        if ctx.principal.user is not None:
-            person = await self._people.person(ctx.tenant, ctx.principal.user)
-            found = [person.counted()] if person.known else []
+        """List the people about whom something is stored, by name."""
+        views, after, prefix = self.ports.people.views, request.after or "", request.prefix or ""
+        if (user := ctx.principal.user) is not None:
+            own = await views.person(ctx.tenant, user)
+            found = [own.counted()] if own.known and user > after and user.startswith(prefix) else []
         else:
-            found = list(await self._people.people(ctx.tenant, request.after or "", request.limit + 1))
+            found = list(await views.people(ctx.tenant, after, request.limit + 1, prefix))
             self.ports.record_usage(ctx, "list", min(request.limit, len(found)))
         items = [PersonSummary(**one._asdict()) for one in found[: request.limit]]
-        return PeoplePage(items=items, next=items[-1].user if len(found) > len(items) else None)
+        return PeoplePage(items=items, next=items[-1].user if len(found) > request.limit else None)
 
-    @use_case("program")
-    async def erase(self, ctx: Context, request: PersonName) -> PersonErased:
-        """Hide all data about a person at once, and erase it."""
+    @use_case()
+    async def get(self, ctx: Context, request: PersonRef) -> Person:
+        """Show what is stored about a person."""
         ctx.principal.require_access(request.user, _NOUN)
-        if not (await self._people.person(ctx.tenant, request.user)).known:
+        person = await self.ports.people.views.person(ctx.tenant, request.user)
+        if not person.known:
             raise missing(_NOUN)
         self.ports.record_usage(ctx, "read", 1, invoker=request.user)
-        erased = await self._people.erase(ctx.tenant, ctx.principal.actor, request.user)
-        if isinstance(erased, Rejected):
-            raise refused(erased)
-        counts = erased._asdict()
-        return PersonErased(id=counts.pop("id"), erased=counts)
+        return _make_person(person)
 
-    @property
-    def _people(self) -> people.People:
-        if self.ports.people is None:
-            raise ServiceError(Failure.AWAY, "this server cannot tell its people")
-        return self.ports.people
+    @use_case()
+    async def export(self, ctx: Context, request: PersonRef) -> PersonCopy:
+        """Copy a person's data, with its earlier versions and the stored search texts."""
+        user = request.user
+        ctx.principal.require_access(user, _NOUN)
+        copy = await self.ports.people.views.copy(ctx.tenant, user)
+        copy["searches"] = await self._find_searches(ctx, user)
+        similar, _ = await self._find_similar(ctx, user)
+        if not any(rows for rows in copy.values() if isinstance(rows, list)):
+            raise _unknown_person(similar)
+        self.ports.record_usage(ctx, "read", 1, invoker=user)
+        earlier = await self.ports.audits.earlier(ctx.tenant, changeable(copy))
+        return PersonCopy(**completed(copy, earlier), similar=similar)
+
+    @use_case("program")
+    async def preview(self, ctx: Context, request: PersonRef) -> PersonPreview:
+        """Count what the erasure of a person concerns now."""
+        people, user = self.ports.people, request.user
+        ctx.principal.require_access(user, _NOUN)
+        records = await people.finder.find_person(ctx.tenant, user)
+        if records:  # otherwise, checking that somebody is gone would store the name again
+            self.ports.record_usage(ctx, "count", len(records.rows), invoker=user)
+        memories = sum(kind_of(row) == "memory" for row in records.rows)
+        return PersonPreview(
+            user=user,
+            found=ErasureCounts(**records.count()),
+            memories=memories,
+            messages=len(records.rows) - memories,
+            held=name_holders(await people.holds.find_records(ctx.tenant), records),
+            similar=(await self._find_similar(ctx, user))[0],
+        )
+
+    @use_case("program")
+    async def erase(self, ctx: Context, request: PersonRef) -> PersonErased:
+        """Erase all that was acknowledged about a person before this call. A repeat returns the first erasure."""
+        people, user = self.ports.people, request.user
+        ctx.principal.require_access(user, _NOUN)
+        if not user.strip() or len(user) > NAME_LIMIT:
+            raise missing(_NOUN)
+        # The name is part of the id: once it is erased, nothing could tell that a key is used for somebody else.
+        ctx.command_id = command = None if ctx.idempotency_key is None else self.ports.bus.make_id(ctx, user)
+        first = await people.finder.find_request(ctx.tenant, command) if command else None
+        identifier, extent = first or await self._begin_erasure(ctx, user, command)
+        progress = await people.finish(ctx, user, identifier, extent)
+        similar, compared = await self._find_similar(ctx, user, _COMPARED)
+        return PersonErased(
+            id=identifier,
+            erased=ErasureCounts(**progress.counts),
+            done=not progress.left,
+            left=ErasureCounts(**progress.left.count()),
+            held=name_holders(await people.holds.find_records(ctx.tenant), progress.left) if progress.left else [],
+            similar=similar,
+            compared=compared,
+        )
+
+    @use_case("admin")
+    async def hold(self, ctx: Context, request: NewHold) -> Held:
+        """Protect a person's data from deletion."""
+        people, user = self.ports.people, request.user
+        if ctx.principal.user not in {None, user} or not await people.finder.find_person(ctx.tenant, user):
+            raise missing(_NOUN)
+        await people.holds.place(ctx, user, request.reason)
+        person = _make_person(await people.views.person(ctx.tenant, user))
+        return Held(**person.model_dump(include=None if ctx.principal.sees(user) else {"user", "hold"}))
+
+    @use_case("admin")
+    async def release(self, ctx: Context, request: PersonRef) -> None:
+        """End a person's hold, and go on with the erasures that it has delayed."""
+        people = self.ports.people
+        if ctx.principal.user not in {None, request.user} or not await people.holds.release(ctx, request.user):
+            raise ServiceError(Reason.NOT_FOUND, "this person is not held")
+        await people.resume(ctx.tenant)
+
+    async def _begin_erasure(self, ctx: Context, user: str, command: str | None) -> tuple[str, Extent]:
+        people = self.ports.people
+        edge = await people.edges.take(self.ports.command_ends)
+        extent = Extent(edge=edge, request=command) if command else Extent(edge=edge)
+        if await people.holds.find(ctx.tenant, user):
+            raise refused(is_held())
+        records = None
+        if not await people.edges.wait_briefly(edge):
+            records = await people.finder.find_person(ctx.tenant, user, before_edge(extent))
+            if not records and not await self._find_searches(ctx, user):
+                raise _unknown_person((await self._find_similar(ctx, user, _COMPARED))[0])
+        begun = await people.begin(ctx, user, extent, records)
+        if self.ports.recorder is not None:  # waits for a write of the usage log, which may run on this loop
+            await asyncio.to_thread(self.ports.recorder.forget, UsageWanted(ctx.tenant, invoker=user))
+        return begun
+
+    async def _find_similar(self, ctx: Context, user: str, limit: int | None = None) -> tuple[list[str], bool]:
+        if ctx.principal.user is not None:
+            return [], False
+        names, compared = await self.ports.people.finder.find_similar(ctx.tenant, user, limit)
+        return list(names), compared
+
+    async def _find_searches(self, ctx: Context, user: str) -> list[Json]:
+        if not self.ports.search_texts:
+            return []
+        wanted = UsageWanted(ctx.tenant, invoker=user)
+        unwritten = self.ports.recorder.find(wanted) if self.ports.recorder else ()
+        stored = await self.ports.use_usage_log(lambda usage: usage.records(wanted))
+        return [
+            {"agent": one.scope.agent, "first": to_text(one.first), "last": to_text(one.last), "texts": [*one.queries]}
+            for one in {record.key: record for record in (*stored, *unwritten)}.values()
+            if one.queries
+        ]
+
+
+def _unknown_person(similar: list[str]) -> ServiceError:
+    if not similar:
+        return missing(_NOUN)
+    names = ", ".join(map(repr, similar[:_NAMED]))
+    return ServiceError(Reason.NOT_FOUND, f"{missing('person').detail}, but these users have similar names: {names}")
+
+
+def _make_person(person: KnownPerson) -> Person:
+    def dated(row: NamedTuple) -> dict[str, Any]:
+        return {name: to_text(value) if name == "created" else value for name, value in row._asdict().items()}
+
+    fields = {name: [*map(dated, getattr(person, name))] for name in ("agents", "spaces", "credentials")}
+    sessions = [dated(one) | {"said": len(one.said), "sequences": one.said} for one in person.sessions]
+    hold = None if person.hold is None else dated(person.hold)
+    return Person.model_validate({"user": person.user, "hold": hold, "sessions": sessions, **fields})

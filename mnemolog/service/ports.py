@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
+from typing import TypeVar
 
 from mnemolog.domain.ports.audit import Audits
-from mnemolog.domain.ports.people import People
-from mnemolog.domain.ports.queries import Queries, WholeErased
+from mnemolog.domain.ports.queries import Queries
 from mnemolog.domain.ports.search import Search
-from mnemolog.domain.ports.usage import Action, UsageScope
+from mnemolog.domain.ports.usage import Action, Usage, UsageScope
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context
+from mnemolog.service.edge import CommandEnds
+from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.service.read_counter import Recorder
 
 Readiness = Callable[[], Awaitable[Mapping[str, str]]]
 """Returns a reason for each part that does not work yet; empty if all do."""
-EraseTenant = Callable[[str, str], Awaitable[WholeErased]]
-"""Erases all data of a tenant for an actor, as far as possible within a request. Raises Unavailable."""
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,8 +35,11 @@ class Ports:
     clock: Callable[[], int]
     entropy: Callable[[int], bytes]
     recorder: Recorder | None = None
-    people: People | None = None
-    erase_tenant: EraseTenant | None = None
+    people: ErasablePeople
+    command_ends: CommandEnds
+    open_usage: Callable[[], AbstractAsyncContextManager[Usage]]
+    search_texts: bool = True
+    """Whether to look for a person's search texts in the usage log."""
 
     def record_usage(
         self,
@@ -50,3 +56,12 @@ class Ports:
         if self.recorder is not None:
             scope = UsageScope(agent, invoker, stream)
             self.recorder.used(ctx.tenant, ctx.principal.actor, action, scope, found, query)
+
+    async def use_usage_log(self, work: Callable[[Usage], Awaitable[_T]]) -> _T:
+        """Open the usage log and work on it, on another thread: it may block."""
+
+        async def run() -> _T:
+            async with self.open_usage() as usage:
+                return await work(usage)
+
+        return await asyncio.to_thread(lambda: asyncio.run(run()))

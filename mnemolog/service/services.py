@@ -11,6 +11,7 @@ from pydantic import BaseModel
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.service.context import Context
 from mnemolog.service.conversations import Conversations
+from mnemolog.service.erasure import Erasures
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.memories import Memories
 from mnemolog.service.models import parse_request
@@ -25,12 +26,14 @@ class Services:
     memories: Memories
     conversations: Conversations
     people: People
+    erasures: Erasures
 
     def __init__(self, ports: Ports) -> None:
         self.ports = ports
         self.memories = Memories(ports)
         self.conversations = Conversations(ports)
         self.people = People(ports)
+        self.erasures = Erasures(ports)
 
     async def call(self, ctx: Context, operation: str, arguments: Mapping[str, Any]) -> BaseModel | None:
         """Run a use case by its name, with arguments as JSON has them. Raises ServiceError, Unavailable."""

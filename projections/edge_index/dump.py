@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import uuid
+from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -62,6 +63,10 @@ class EdgeDump:
                     yield StoredPoint(str(record.id), int(version), tenant, whose, list(record.vector or []))  # type: ignore[arg-type]
             if following is None:
                 return
+
+    async def count_stored(self, identifiers: Sequence[str]) -> int:
+        """Count the points with these ids."""
+        return len(self._shard.retrieve([uuid.UUID(one) for one in identifiers], [VERSION], False))  # noqa: FBT003
 
     def owner(self, scope: Scope) -> str:
         """Return the value by which this index identifies a scope."""

@@ -239,6 +239,12 @@ class EdgeVectors:
                 self._shard.flush()
                 self._unflushed = 0
 
+    async def purge(self, gone: Sequence[str]) -> None:
+        """Remove points of a folder's only partition ahead of its checkpoint, and scrub at once."""
+        await self.apply(0, (), gone, await self.checkpoint(0) or 0)
+        self._scrubbed = self._clock() - 2 * _SCRUB_SECONDS
+        await self.scrub()
+
     async def scrub(self) -> bool:
         """Remove erased vectors from the engine's own log; return whether that was done.
 

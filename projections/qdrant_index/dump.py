@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import cast
 
 from qdrant_client import AsyncQdrantClient
@@ -36,8 +36,7 @@ class QdrantDump:
 
     async def points(self) -> AsyncIterator[StoredPoint]:
         """Yield all points except checkpoints and markers of removed points."""
-        names = [one.name for one in await collections(self._client, self._app)] if self._beside else [self._name]
-        for name in names:
+        for name in await self._list_collections():
             async for point in self._points(name):
                 yield point
 
@@ -57,6 +56,19 @@ class QdrantDump:
                 yield StoredPoint(str(record.id), int(said.get(VERSION, -1)), tenant, whose, vector)
             if following is None:
                 return
+
+    async def count_stored(self, identifiers: Sequence[str]) -> int:
+        """Count the points with these ids."""
+        count = 0
+        for name in await self._list_collections():
+            for start in range(0, len(identifiers), _PAGE):
+                with answered():
+                    records = await self._client.retrieve(name, identifiers[start : start + _PAGE], [GONE])
+                count += sum(GONE not in (record.payload or {}) for record in records)
+        return count
+
+    async def _list_collections(self) -> Sequence[str]:
+        return [one.name for one in await collections(self._client, self._app)] if self._beside else [self._name]
 
     def owner(self, scope: Scope) -> str:
         """Return the value by which this index identifies a scope."""

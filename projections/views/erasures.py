@@ -25,7 +25,7 @@ def view(fact: Fact) -> Sequence[Op]:
     key = keys.owner(fact.tenant, identifier)
     match fact.payload:
         case OwnerErased(agent=agent, invoker=invoker):
-            row = {"id": identifier, "agent": agent, "invoker": invoker, "below": fact.ordinal}
+            row = {"id": identifier, "agent": agent, "invoker": invoker, "below": fact.payload.bound(fact.ordinal)}
             index = keys.index("erased-owners", fact.tenant)
             return [Put(key, row), Rank(key, "tenant", index, fact.ordinal), *waiting(fact, "owner")]
         case OwnerClosed():

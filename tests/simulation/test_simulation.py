@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.simulation.forgetting import ForgettingWorld
 from tests.simulation.judge import QUESTIONS
 from tests.simulation.world import World
 
@@ -118,3 +119,18 @@ def test_guarantee_7_what_is_due_goes_whoever_died_in_the_middle(seeds: range) -
 def test_an_audit_finds_nothing_wrong(seeds: range) -> None:
     """No false alarm: chains, commands decided again, and views, over logs with every kind of past."""
     held("audit", seeds)
+
+
+def test_guarantee_7_an_erasure_takes_all_before_its_call_and_nothing_after_its_answer(seeds: range) -> None:
+    async def live(seed: int) -> None:
+        world = ForgettingWorld(seed)
+        try:
+            await world.live(MOMENTS)
+            await world.judge_edges()
+            for question in ("views", "chains", "determinism", "audit"):
+                await QUESTIONS[question](world)
+        except Exception:  # noqa: BLE001 -- reported with its seed
+            pytest.fail(_named(seed))
+
+    for seed in seeds[::3]:
+        asyncio.run(live(seed))

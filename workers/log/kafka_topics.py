@@ -8,7 +8,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -71,17 +71,21 @@ async def inspect(cluster: Cluster, needed: frozenset[str]) -> None:
 
     `needed` are the topics that the caller reads or writes; it may have no rights on others.
     """
+    if said := troubles(cluster, needed, await fetch_topics(cluster, needed)):
+        raise Unavailable("; ".join(said))
+
+
+async def fetch_topics(cluster: Cluster, needed: Iterable[str]) -> dict[str, ExistingTopic]:
+    """Return those of these topics that exist and that we may see, by their full names. Raises Unavailable."""
     admin = cluster.admin()
     try:
         await admin.start()
-        there = await found(admin, [cluster.topic(name) for name in needed])
+        return await found(admin, [cluster.topic(name) for name in needed])
     except KafkaError as error:
         message = f"Kafka at {cluster.servers} cannot be asked for its topics: {error!r}"
         raise Unavailable(message) from error
     finally:
         await let_go(admin.close)
-    if said := troubles(cluster, needed, there):
-        raise Unavailable("; ".join(said))
 
 
 def troubles(cluster: Cluster, needed: frozenset[str], there: Mapping[str, ExistingTopic]) -> list[str]:

@@ -112,6 +112,8 @@ class SqliteLog:
         self._quick.executescript(_SCHEMA + sqlite_scrub.SCHEMA)
         self._marked = self._quick.execute("PRAGMA user_version").fetchone() == (FORMAT,)
         self._rows = 0
+        self._rewritten: int | None = None
+        """The end of the facts at the last rewrite, until the write-ahead log has been cut off, too."""
         self._generation = -1
         self._head: Sequence[CommandRecord] = ()
         self._tail: Sequence[FactRecord] = ()
@@ -134,7 +136,7 @@ class SqliteLog:
                     for c, time in zip(commands, times, strict=True)
                 ],
             )
-            end = _sequence(database, "commands")
+            end = next_offset(database, "commands")
         offsets = list(range(end - len(commands), end))
         # Usually they are read next, to be decided: keep them, which saves a query.
         self._head = [
@@ -157,7 +159,7 @@ class SqliteLog:
     async def bounds(self, partition: int) -> tuple[int, int]:
         """Return the offset of the first command still kept, and the offset that the next command will get."""
         del partition
-        following = _sequence(self._quick, "commands")
+        following = next_offset(self._quick, "commands")
         (first,) = self._quick.execute('SELECT min("offset") - 1 FROM commands').fetchone()
         return (following if first is None else first), following
 
@@ -185,7 +187,7 @@ class SqliteLog:
     async def end(self, partition: int) -> int:
         """Return the offset after the last fact record."""
         del partition
-        return _sequence(self._quick, "facts")
+        return next_offset(self._quick, "facts")
 
     async def outcome(self, partition: int, command: str) -> OutcomeRecord | None:
         """Return the newest outcome of a command, or None."""
@@ -204,7 +206,7 @@ class SqliteLog:
     async def outcomes_end(self, partition: int) -> int:
         """Return the offset after the last outcome."""
         del partition
-        return _sequence(self._quick, "outcomes")
+        return next_offset(self._quick, "outcomes")
 
     async def take(self, partition: int) -> None:
         """Become the sequencer of the partition: the previous one is fenced."""
@@ -223,7 +225,7 @@ class SqliteLog:
                 message = "another process is the sequencer of this data folder now"
                 raise Fenced(message)
             _write(database, transaction, self._clock())
-            end = _sequence(database, "facts")
+            end = next_offset(database, "facts")
         self._rows += len(transaction.facts) + len(transaction.outcomes)
         if self._rows >= _LOOK_EVERY:
             self._rows = 0
@@ -265,7 +267,10 @@ class SqliteLog:
         for connection in (self._durable, self._quick):
             connection.execute(f"PRAGMA busy_timeout={_SCRUB_WAIT}")  # writes wait meanwhile
         try:
-            return cut_off(self._path, self._durable, self._quick, sqlite_scrub.LOOKED)
+            done = cut_off(self._path, self._durable, self._quick, sqlite_scrub.LOOKED)
+            if done and self._rewritten is not None:
+                sqlite_scrub.write_mark(self._quick, sqlite_scrub.DATABASE, self._rewritten)
+                self._rewritten = None
         except sqlite3.OperationalError as error:
             if error.sqlite_errorcode & _PRIMARY != sqlite3.SQLITE_BUSY:
                 raise
@@ -273,6 +278,7 @@ class SqliteLog:
         finally:
             for connection in (self._durable, self._quick):
                 connection.execute(f"PRAGMA busy_timeout={_WAIT}")
+        return done
 
     async def copies(self) -> bool:
         """Return whether pages may contain copies of rows that were erased since the file was last rewritten."""
@@ -288,7 +294,9 @@ class SqliteLog:
 
         Return False if a reader needs the old pages: they go when `cut_off` succeeds.
         """
+        end = await self.end(0)
         sqlite_scrub.rewrite(self._durable)
+        self._rewritten = end
         return await self.cut_off()
 
     def _mark_format(self) -> None:
@@ -342,6 +350,7 @@ def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> 
     decided = transaction.position.offset
     forget = 'UPDATE commands SET value = NULL WHERE id = ? AND "offset" <= ?'
     many(forget, [(command, decided) for command in transaction.forget])
+    many('UPDATE commands SET value = NULL WHERE "offset" = ?', [(offset + 1,) for offset in transaction.discard])
     if transaction.tombstones or transaction.forget:
         database.execute(sqlite_scrub.ERASED)
     if transaction.control:
@@ -373,7 +382,7 @@ def _control(transaction: Transaction) -> FactRecord:
     return FactRecord(CONTROL_KEY, {"position": str(transaction.position), "command": transaction.last}, b"{}")
 
 
-def _sequence(database: sqlite3.Connection, table: str) -> int:
+def next_offset(database: sqlite3.Connection, table: str) -> int:
     """Return how many rows a table has ever had, deleted ones included: the next offset."""
     row = database.execute("SELECT seq FROM sqlite_sequence WHERE name = ?", (table,)).fetchone()
     return int(row[0]) if row else 0

@@ -8,6 +8,7 @@ be faster, but a mistake there could cost the whole log.
 1. Every transaction that erases rows counts that in the table `slack`. So the file is rewritten only after an erasure,
    and the next process knows what a killed one has left to do.
 2. Rewriting blocks all writes and needs as much free space as the file has: the caller decides when.
+3. The table `scrubbed` has, for this file and for the vectors, the fact offset below which no erasure has left a trace.
 """
 
 from __future__ import annotations
@@ -19,18 +20,37 @@ SCHEMA = """
 CREATE TABLE IF NOT EXISTS slack (one INTEGER PRIMARY KEY CHECK (one = 1), erased INTEGER, blanked INTEGER,
     looks INTEGER);
 INSERT OR IGNORE INTO slack VALUES (1, 1, 0, 0);
+CREATE TABLE IF NOT EXISTS scrubbed (place TEXT PRIMARY KEY, below INTEGER);
 """
 ERASED = "UPDATE slack SET erased = erased + 1"
 """Run this in every transaction that erases rows."""
 LOOKED = "UPDATE slack SET looks = looks + 1"
 """A change without a meaning, for a commit that must change something."""
+DATABASE, VECTORS = "database", "vectors"
 _BYTES_A_SECOND = 40_000_000
 
 
 def left(database: sqlite3.Connection) -> bool:
     """Return whether rows have been erased since the file was last rewritten."""
     (differs,) = database.execute("SELECT erased != blanked FROM slack").fetchone()
-    return bool(differs)
+    return bool(differs or list_unscrubbed(database, DATABASE, 1))
+
+
+def read_mark(database: sqlite3.Connection, place: str) -> int:
+    """Return the fact offset below which erasures have left nothing in a place."""
+    (below,) = database.execute("SELECT below FROM scrubbed WHERE place = ?", (place,)).fetchone() or (0,)
+    return int(below)
+
+
+def write_mark(database: sqlite3.Connection, place: str, below: int) -> None:
+    """Record that erasures below a fact offset have left nothing in a place."""
+    database.execute("INSERT OR REPLACE INTO scrubbed VALUES (?, ?)", (place, below))
+
+
+def list_unscrubbed(database: sqlite3.Connection, place: str, limit: int = -1) -> list[str]:
+    """Return the keys of the facts that were erased since a place was last scrubbed."""
+    sql = 'SELECT key FROM facts WHERE stream IS NULL AND "offset" > ? AND value IS NULL LIMIT ?'
+    return [key for (key,) in database.execute(sql, (read_mark(database, place), limit))]
 
 
 def takes(path: Path) -> float:

@@ -19,6 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from mnemolog.domain.aggregates.maintenance import ExpireRecord
 from mnemolog.domain.aggregates.memory import DeleteMemory
+from mnemolog.domain.aggregates.message import DeleteConversation
 from mnemolog.domain.aggregates.state import OwnerState
 from mnemolog.domain.codec import Envelope, decode_command, encode_outcome
 from mnemolog.domain.decider import decide
@@ -74,6 +75,7 @@ class Sequencer:
             outcomes=tuple(batch.outcomes),
             tombstones=tuple(batch.tombstones),
             forget=tuple(batch.forget),
+            discard=tuple(batch.discard),
             dead_letters=tuple(batch.dead_letters),
         )
 
@@ -88,6 +90,8 @@ class Sequencer:
         result = self._decided(record, read, source, batch)
         state.position = Position(source.epoch, record.offset + 1)
         state.last_command = record.headers.get("ce_id", "")
+        if _escapes_erasure(read, refused=isinstance(result, Rejected)):
+            batch.discard.append(record.offset)
         if result is None:
             return
         if isinstance(result, list):
@@ -161,6 +165,7 @@ class _Batch:
         self.outcomes: list[OutcomeRecord] = []
         self.tombstones: list[str] = []
         self.forget: list[str] = []
+        self.discard: list[int] = []
         self.dead_letters: list[DeadLetter] = []
 
 
@@ -177,6 +182,13 @@ def _decode_batch(records: Iterable[CommandRecord]) -> Iterator[Envelope | Excep
         parts += len(envelope.command.parts)
         if parts >= WORK_LIMIT:
             return
+
+
+def _escapes_erasure(read: Envelope | Exception, *, refused: bool) -> bool:
+    """Tell whether a command may contain a text or a name, though it has left no fact that can be erased."""
+    if isinstance(read, Exception) or isinstance(read.command, DeleteConversation):
+        return True
+    return refused and bool(read.command.parts or read.command.target.model_fields_set & {"invoker", "user"})
 
 
 def _dead(partition: int, source: Position, reason: str) -> DeadLetter:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Callable, Sequence
 
 from aiokafka import AIOKafkaProducer, ConsumerRecord, TopicPartition
@@ -56,6 +57,19 @@ class KafkaUsage:
     async def count(self, wanted: UsageWanted) -> int:
         """Return the number of matching records. Raises Unavailable."""
         return len(await self.records(wanted))
+
+    async def count_uncompacted(self, wanted: UsageWanted) -> Counter[int]:
+        """Count, by partition, the matching records that were removed but can still be read. Raises Unavailable."""
+        found: dict[bytes, UsageRecord] = {}
+        counts = Counter[int]()
+
+        def take(record: ConsumerRecord) -> None:
+            counts[record.partition] += record.value is None and record.key in found
+            _take(record.key, record.value, wanted, found)
+
+        for partition in range(self._cluster.partitions):
+            await self._read(partition, take)
+        return counts
 
     async def remove(self, wanted: UsageWanted) -> int:
         """Write a null record for each matching record; return their number. Raises Unavailable."""

@@ -138,7 +138,8 @@ class Hiding:
             payload = decode_fact(record, linked=False).payload
             if isinstance(payload, OwnerErased):
                 whose = (headers["tenant"], payload.agent, payload.invoker)
-                self._owners[whose] = max(self._owners.get(whose, (0, by)), (int(headers["ordinal"]), by), key=_below)
+                below = payload.bound(int(headers["ordinal"]))
+                self._owners[whose] = max(self._owners.get(whose, (0, by)), (below, by), key=_below)
 
 
 class StillShown:

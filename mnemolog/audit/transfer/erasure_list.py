@@ -114,7 +114,7 @@ def _first(record: FactRecord, left: _Left) -> Iterator[Line]:
     elif kind == OwnerErased.TYPE:
         fact = decode_fact(record, linked=False)
         assert isinstance(fact.payload, OwnerErased)  # noqa: S101 -- said by its type, for the type checker
-        left.owners[stream] = fact.ordinal, fact.payload
+        left.owners[stream] = fact.payload.bound(fact.ordinal), fact.payload
     elif kind in ERASED:
         yield from _taken(kind, stream, subject, canonical_json.reread(record.value or b"")["body"]["took"], left)
     elif kind in ACCESS:

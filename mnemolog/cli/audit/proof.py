@@ -16,14 +16,13 @@ import hashlib
 import logging
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from mnemolog.audit import verifier
 from mnemolog.audit.log_reader import Differences, Facts
-from mnemolog.audit.proof.erasure_receipt import receipt
 from mnemolog.audit.proof.signed_heads import HeadKey, claims, new_head
 from mnemolog.audit.verification.chain_walk import Walk, walk_on
 from mnemolog.domain.values.errors import Corrupt, MnemologError, Unavailable
@@ -31,7 +30,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.deployment import audited, deployment
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.auditor_key import load_key, read_key
-from mnemolog.runtime.retention.erasure_proof import in_indexes, trace
+from mnemolog.runtime.retention.erasure_proof import Inspector
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.runtime.settings.tls import kafka_options
 
@@ -223,32 +222,21 @@ async def _produced(place: str, raw: bytes, options: Mapping[str, Any]) -> None:
         await producer.stop()
 
 
-_WHY = (
-    "what was not deleted stays, a log's cleaner and the commands' retention take time, and what a migration has left"
-    " beside the vectors goes by `mnemolog vectors migrate --drop`"
-)
-
-
 async def prove(settings: Settings, options: argparse.Namespace) -> int:
     """Write the receipt; return 1 if any data is left, which the receipt then states."""
-    key = load_key(settings)
-    where = deployment(settings)
-    begun = to_text(now())  # before reading, because later heads may include newer facts
-    async with where.log() as log:
-        found = await trace(log, where.partitions, options.stream, options.event)
-    left = dict(found.left)
+    key, where, begun = load_key(settings), deployment(settings), now()
     async with where.views() as views:
-        left["views"] = len([row async for row in views.rows(found.partition, found.rows)])
-    looked = await in_indexes(where.all_vectors(), found.memories)
-    left |= looked.left
-    unseen = [place.replace(f"{settings.data}{os.sep}", "") for place in looked.unseen]  # outsiders read it
-    text = verifier.canonical(key.signed(receipt(found.scan, begun, left, unseen))).decode() + "\n"
+
+        async def count_rows(partition: int, keys: Sequence[str]) -> int:
+            return len([row async for row in views.rows(partition, keys)])
+
+        found = await Inspector(where, count_rows, where.all_vectors).inspect(options.stream, options.event)
+    unseen = [place.replace(f"{settings.data}{os.sep}", "") for place in found.unseen]  # outsiders read it
+    text = verifier.canonical(key.signed(found._replace(unseen=unseen).make_receipt(begun))).decode() + "\n"
     if options.out is None:
         sys.stdout.write(text)
     else:
         options.out.write_text(text, "utf-8")
-    for place in (place for place, count in left.items() if count):
-        sys.stderr.write(f"{left[place]} left in the {place}; {_WHY}\n")
-    for place in looked.unseen:
-        sys.stderr.write(f"not looked at: {place}\n")
-    return 1 if any(left.values()) else 0
+    sys.stderr.writelines(f"{verifier.describe_remainder(one)}\n" for one in found.explain())
+    sys.stderr.writelines(f"not looked at: {place}\n" for place in found.unseen)
+    return 1 if found.explain() else 0

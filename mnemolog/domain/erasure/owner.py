@@ -30,8 +30,14 @@ from mnemolog.domain.erasure.memory import erase_first
 from mnemolog.domain.erasure.message import erase_messages, list_facts
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
-from mnemolog.domain.values.schema import Command, Payload
+from mnemolog.domain.values.schema import Command, Part, Payload
 from mnemolog.domain.values.streams import kind_of, own_id, stream
+
+
+class Bound(Part):
+    """Only what was created by a fact with a lower ordinal than `below`."""
+
+    below: Annotated[int, Field(ge=1)]
 
 
 class EraseOwner(Command):
@@ -39,15 +45,20 @@ class EraseOwner(Command):
 
     TYPE: ClassVar[str] = "owner.erase-owner.v1"
     target: memory.Owner
-    parts: Annotated[tuple[()], Field(strict=False)] = ()
+    parts: Annotated[tuple[Bound, ...], Field(strict=False, max_length=1)] = ()
 
 
 class OwnerErased(Payload):
-    """All data of this owner with a lower ordinal is hidden."""
+    """All data of this owner with a lower ordinal than `below`, or else than this fact, is hidden."""
 
     TYPE: ClassVar[str] = "owner.owner-erased.v1"
     agent: str
     invoker: str
+    below: int | None = None
+
+    def bound(self, ordinal: int) -> int:
+        """Return the ordinal below which data is hidden, given that of this fact."""
+        return ordinal if self.below is None else self.below
 
 
 class OwnerClosed(ranges.Erased):
@@ -80,8 +91,9 @@ def evolve(seen: StateReader, state: OwnerState | None, fact: Fact, delta: Delta
     match fact.payload:
         case OwnerErased(agent=agent, invoker=invoker):
             mark = memory.owner_mark(seen, fact.tenant, agent, invoker)
-            delta.owned[ranges.hiding(seen, mark), fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
-            return OwnerState(mark, fact.ordinal)
+            below = fact.payload.bound(fact.ordinal)
+            delta.owned[ranges.hiding(seen, mark), below] = Owned(below, fact.stream, fact.subject)
+            return OwnerState(mark, below)
         case OwnerClosed():
             if state:
                 delta.owned[ranges.hiding(seen, state.owner), state.below] = None
@@ -94,11 +106,18 @@ def hide(seen: StateReader, case: DecisionContext, command: EraseOwner) -> Decis
     """Hide everything of an agent and invoker at once; the retention worker erases it afterwards."""
     target = command.target
     mark = memory.owner_mark(seen, case.tenant, target.agent, target.invoker)
-    if not ranges.inventory(seen, case.rules, mark, 1):
-        return Rejected(Reason.NOT_FOUND, "there is nothing of this agent and invoker")
+    nothing = Rejected(Reason.NOT_FOUND, "there is nothing of this agent and invoker")
+    first = ranges.inventory(seen, case.rules, mark, 1)
+    if not first:
+        return nothing
     identifier = case.new_id(0)
-    payload = OwnerErased(agent=target.agent, invoker=target.invoker)
-    return [Draft(stream(case.tenant, "owner", identifier), identifier, payload)]
+    name = stream(case.tenant, "owner", identifier)
+    if not command.parts:
+        return [Draft(name, identifier, OwnerErased(agent=target.agent, invoker=target.invoker))]
+    below = min(command.parts[0].below, seen.slot(case.slot).ordinal)
+    if first[0].ordinal >= below or ranges.is_erased(seen, mark, below - 1):
+        return nothing
+    return [Draft(name, identifier, OwnerErased(agent=target.agent, invoker=target.invoker, below=below), part=0)]
 
 
 def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:

@@ -82,6 +82,10 @@ class StoredVectors(Protocol):
         """Yield all points of all partitions."""
         ...
 
+    async def count_stored(self, identifiers: Sequence[str]) -> int:
+        """Count the points with these ids."""
+        ...
+
     def owner(self, scope: Scope) -> str:
         """Return a scope in this index's notation."""
         ...

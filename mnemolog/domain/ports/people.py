@@ -7,10 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol
-
-from mnemolog.domain.values.outcomes import Rejected
-from mnemolog.domain.values.schema import Json
+from typing import NamedTuple
 
 
 class PersonListed(NamedTuple):
@@ -86,49 +83,3 @@ class KnownPerson:
         """Return the user's entry in a list of people."""
         memories, messages = (sum(kept.memories for kept in self.agents), sum(kept.messages for kept in self.agents))
         return PersonListed(self.user, memories, messages, len(self.spaces), sum(one.own for one in self.sessions))
-
-
-class PersonErasure(NamedTuple):
-    """What the erasure of a person has hidden: data of agents, spaces, sessions, and events in other users' sessions.
-
-    Also the erasure's id, and the number of credentials that it has revoked.
-    """
-
-    id: str
-    agents: int = 0
-    spaces: int = 0
-    sessions: int = 0
-    events: int = 0
-    credentials: int = 0
-
-
-class People(Protocol):
-    """The people of a tenant. Every method raises Unavailable if it cannot give a complete answer."""
-
-    async def people(self, tenant: str, after: str, limit: int) -> Sequence[PersonListed]:
-        """Return at most `limit` users by name, beginning after the name `after`."""
-        ...
-
-    async def person(self, tenant: str, user: str) -> KnownPerson:
-        """Return all data about a user."""
-        ...
-
-    async def copy(self, tenant: str, user: str) -> Json:
-        """Return a complete copy of the data about a user, to be given to this person."""
-        ...
-
-    async def erase(self, tenant: str, actor: str, user: str) -> PersonErasure | Rejected:
-        """Hide all data of a person at once, then erase it. In other users' sessions, only the person's own events.
-
-        If the request is interrupted, the nightly sweep completes it. It is rejected if the person is under a legal
-        hold.
-        """
-        ...
-
-    async def hold(self, tenant: str, actor: str, user: str, reason: str | None) -> None:
-        """Prevent any deletion of the person's data until the hold is released."""
-        ...
-
-    async def release(self, tenant: str, actor: str, user: str) -> int:
-        """End a person's legal holds; return how many there were."""
-        ...

@@ -236,15 +236,6 @@ class CountedPage(NamedTuple, Generic[Row]):
     total: int
 
 
-class WholeErased(NamedTuple):
-    """What a request to erase all data of a tenant has hidden. If not `done`, the request must be repeated."""
-
-    owners: int
-    spaces: int
-    hidden_before: int
-    done: bool
-
-
 ThingKind = Literal["memory", "message", "session", "space"]
 
 

@@ -115,6 +115,11 @@ def slot_in(identifier: str) -> int:
     return int(identifier[15:18], 16)
 
 
+def time_in(identifier: str) -> int:
+    """Return when an id in canonical form was made, in µs, rounded down to the millisecond."""
+    return int(identifier[:_TIME].replace("-", ""), 16) * 1_000
+
+
 def command_id(tenant: str, principal: str, idempotency_key: str) -> str:
     """Return the command id for an `Idempotency-Key`. The same caller and key always give the same id."""
     name = length_prefixed((tenant, principal, idempotency_key)).hex()

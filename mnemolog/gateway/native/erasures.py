@@ -1,26 +1,16 @@
 """Erase data over HTTP, preview erasures and retention policies, and complete due extractions of memories.
 
-1. A person's credential can erase this person's data, a program's anybody's, an eraser's the whole tenant.
-2. All data is hidden before the response is sent. Large amounts are then erased in steps. A preview only counts.
-3. An agent handles due extractions: it lists the sessions, reads their events, writes memories, and reports back.
+An agent handles due extractions: it lists the sessions, reads their events, writes memories, and reports back.
 """
 
 from __future__ import annotations
 
-from typing import Literal
-
-from pydantic import BaseModel, ConfigDict
 from starlette.responses import Response
 
-from mnemolog.domain.aggregates import memory
 from mnemolog.domain.aggregates.maintenance import CompleteExtraction, ExtractedTarget
-from mnemolog.domain.erasure.owner import EraseOwner
-from mnemolog.domain.erasure.ranges import Erase, ThingTarget
-from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.retention import Category
 from mnemolog.domain.ports.usage import UsageWanted, ended_before
-from mnemolog.domain.values.schema import Id, Name, sent
-from mnemolog.domain.values.streams import own_id
+from mnemolog.domain.values.schema import sent
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
@@ -28,25 +18,12 @@ from mnemolog.gateway.datarobot.common import SESSION, listed, paging, readable_
 from mnemolog.gateway.datarobot.sessions import session_of
 from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of, take
-from mnemolog.gateway.responses import Problem, answer, nothing
+from mnemolog.gateway.responses import answer, nothing
 from mnemolog.gateway.sap.handlers import RETENTION
-from mnemolog.service.errors import Failure, invalid
-from mnemolog.service.ownership import normalize_id
+from mnemolog.service.erasure import Erasure, ErasurePreview, ErasureRequest
 
-_MANY = {"memory": "memories", "message": "messages", "session": "sessions", "space": "spaces"}
+_TENANT_SECONDS = 5.0
 _CATEGORIES: tuple[tuple[Category, str], ...] = (("memories", "memory_days"), ("messages", "message_days"))
-
-
-class ErasureRequest(BaseModel):
-    """What to erase: a thing by its id, all data of an agent and invoker, or all of the tenant."""
-
-    model_config = ConfigDict(frozen=True, strict=True)
-    kind: Literal["memory", "message", "session", "space", "owner", "tenant"]
-    id: Id | None = None
-    agent: Name | None = None
-    invoker: Name | None = None
-
-
 ERASURE = Shape(ErasureRequest, {"kind": "kind", "id": "id", "agentID": "agent", "invokerID": "invoker"})
 
 
@@ -71,72 +48,15 @@ async def preview(call: Call) -> Response:
 
 async def preview_erasure(call: Call) -> Response:
     """Count what an erasure would delete now, without deleting it."""
-    asked = await _named(call)
-    tenant, queries = call.principal.tenant, call.ports.queries
-    counts: dict[str, int | str] = {"kind": asked.kind, "asOf": to_text(call.ports.clock())}
-    match asked.kind:
-        case "memory" | "message" | "session" | "space" as kind:
-            counts[_MANY[kind]] = int(await queries.live(tenant, kind, asked.id or ""))
-        case "owner" | "tenant" as kind:
-            wanted = Filter(asked.agent, asked.invoker)
-            counts["memories"] = await queries.count_memories(tenant, wanted)
-            counts["messages"] = await queries.count_messages(tenant, wanted)
-            counts["spaces"] = await queries.count_spaces(tenant) if kind == "tenant" else 0
-            counts["usageLogs"] = 0
-            if call.gateway.usage is not None:
-                counts["usageLogs"], _ = await call.gateway.usage(UsageWanted(tenant, asked.agent, asked.invoker), 1)
-    found = sum(count for count in counts.values() if isinstance(count, int))
-    stream = None if asked.id is None else f"{asked.kind}/{asked.id}"
-    call.record_usage("count", found, agent=asked.agent, invoker=asked.invoker, stream=stream)
-    return answer(counts)
+    found = await call.services.erasures.preview(call.context, take(ERASURE, await parsing.parse_body(call)))
+    return answer(found.model_dump(by_alias=True, exclude_unset=True))
 
 
 async def erase(call: Call) -> Response:
     """Hide data at once and erase it, now or in steps."""
-    match await _named(call):
-        case ErasureRequest(kind="tenant"):
-            return await _whole(call)
-        case ErasureRequest(kind="owner", agent=str() as agent, invoker=str() as invoker):
-            owner = memory.Owner(agent=agent, invoker=invoker)
-            accepted = await call.send(EraseOwner(target=owner), "owner")
-            return answer({"kind": "owner", "id": own_id(accepted.facts[0].stream)}, 202)
-        case ErasureRequest(kind=kind, id=named):
-            identifier = normalize_id(named or "", kind)
-            await call.send(Erase(target=ThingTarget.model_validate({"kind": kind, "id": identifier})), kind)
-            return answer({"kind": kind, "id": identifier}, 202)
-
-
-async def _named(call: Call) -> ErasureRequest:
-    """Return what to erase. Raises Problem if that is ambiguous, or the caller may not erase it."""
-    asked = take(ERASURE, await parsing.parse_body(call))
-    has_id, agent, invoker = asked.id is not None, asked.agent is not None, asked.invoker is not None
-    if asked.kind == "tenant" and (has_id or agent or invoker):
-        message = "all of the tenant has neither an id nor an agentID or invokerID"
-        raise invalid(message, "body", "kind")
-    if asked.kind == "owner" and (has_id or not agent or not invoker):
-        message = "an owner is an agentID and an invokerID, and has no id"
-        raise invalid(message, "body", "agentID")
-    if asked.kind not in {"owner", "tenant"} and (not has_id or agent or invoker):
-        message = "what is not an owner is named by its id alone"
-        raise invalid(message, "body", "id")
-    if asked.kind == "tenant":
-        call.principal.require_right("eraser")
-        return asked
-    call.principal.require_right("person", "program")
-    if asked.kind == "owner":
-        call.principal.resolve_user(asked.invoker)
-    else:
-        await call.check_change(asked.kind, asked.id or "")
-    return asked
-
-
-async def _whole(call: Call) -> Response:
-    """Hide all data of the tenant, as far as possible within a request. The answer says whether that was all."""
-    if call.ports.erase_tenant is None:
-        raise Problem(Failure.AWAY, "this server cannot erase a tenant; the command line can")
-    hidden = await call.ports.erase_tenant(call.principal.tenant, call.principal.actor)
-    counts = {"owners": hidden.owners, "spaces": hidden.spaces, "hiddenBefore": hidden.hidden_before}
-    return answer({"kind": "tenant", "id": call.principal.tenant, **counts, "done": hidden.done}, 202)
+    request = take(ERASURE, await parsing.parse_body(call))
+    erased = await call.services.erasures.erase(call.context, request, seconds=_TENANT_SECONDS)
+    return answer(erased.model_dump(by_alias=True, exclude_unset=True), 202)
 
 
 async def extractions(call: Call) -> Response:
@@ -182,7 +102,7 @@ FORGETTING = (
         effect="read",
         body=schema_of(ERASURE),
         example={"kind": "owner", "agentID": "planner", "invokerID": "ada"},
-        answer="ErasurePreview",
+        answer=ErasurePreview,
         errors=(400, 403),
     ),
     Operation(
@@ -198,7 +118,7 @@ FORGETTING = (
         status=202,
         body=schema_of(ERASURE),
         example={"kind": "owner", "agentID": "planner", "invokerID": "ada"},
-        answer="Erasure",
+        answer=Erasure,
         errors=(400, 403, 404),
     ),
     Operation(

@@ -180,7 +180,9 @@ def _owner(fact: Fact, rows: Mapping[str, Row], hiding: ErasedBelow) -> _Owner |
     named = _keys(fact)
     if isinstance(fact.payload, Erased):
         return _NOBODY
-    if isinstance(fact.payload, OwnerErased | PersonErasing) or any(key not in rows for key in named):
+    if isinstance(fact.payload, OwnerErased | PersonErasing) or any(
+        key not in rows or "deleted" in rows[key] for key in named
+    ):
         return None
     if not named or fact.payload.TYPE.endswith("-deleted.v1"):
         return _NOBODY

@@ -1,20 +1,11 @@
-"""Implements the port `Oversight`, on the log and the views.
-
-1. While a person's data is being hidden, the views contain a note about the erasure. Its last fact stays in the log. It
-   names the ids of what was erased, but not the person, so the remaining rows can be counted.
-2. What is left in files is only known for all tenants together, so places are named without amounts.
-"""
+"""Implements the port `Oversight`. An open erasure has a note in the views; a closed one is inspected."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Sequence
 
-from mnemolog.audit.fact_index import read_at
-from mnemolog.audit.service import OpenFacts
 from mnemolog.domain.aggregates.access import Right, client_rights, token_rights
-from mnemolog.domain.aggregates.person import PersonErased
-from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.audit import NotAsked
 from mnemolog.domain.ports.oversight import ErasuresPage
 from mnemolog.domain.ports.retention import Category
@@ -24,50 +15,38 @@ from mnemolog.domain.values.ids import parse_id, partition_of, slot_in
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import DAY, SECOND, to_text
 from mnemolog.projections.owned import Source, merge_pages
-from mnemolog.projections.people import Note, StorePeople
+from mnemolog.projections.people import Note
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.views import keys
 from mnemolog.runtime.console.receipts import ErasureReceipts
-from mnemolog.runtime.retention.remains import NotPurged
 from mnemolog.runtime.settings.nightly import Nightly
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.person_erasure import ErasablePeople
 
 _CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")
-_LATE = 60 * SECOND
-"""The files of a place are marked as not clean within this time after an erasure."""
-_TOPICS = 7 * DAY + 6 * 3_600 * SECOND
-"""How long Kafka's topics may contain erased data, with the settings of `mnemolog topics create`."""
-_AT_ONCE = 500
-
-Places = Callable[[], Awaitable[Sequence[NotPurged]]]
-"""Returns the places that may still contain erased data, besides log and views."""
 Uses = Callable[[], Awaitable[Sequence[LastUse]]]
 
 
 class StoreOversight:
     """The port `Oversight` for a deployment."""
 
-    def __init__(  # noqa: PLR0913, PLR0917 -- everything that it tells of
+    def __init__(
         self,
         settings: Settings,
-        opened: OpenFacts,
         store: Store,
-        places: Places,
+        erasures: ErasablePeople,
         uses: Uses,
         receipts: ErasureReceipts,
         clock: Callable[[], int],
         partitions: int = 1,
     ) -> None:
-        """`opened` opens the log, `store` has the views, and `places` returns which files may contain erased data.
-
-        `uses` returns when credentials were last used, `receipts` makes the proofs of erasures.
-        """
-        self._settings, self._opened, self._store, self._places = settings, opened, store, places
+        """`uses` returns when credentials were last used, `receipts` makes the proofs of erasures."""
+        self._settings, self._store, self._erasures = settings, store, erasures
         self._uses, self._receipts = uses, receipts
         self._clock, self._partitions = clock, partitions
         self._queries, self._due = StoreQueries(store, partitions), StoreDue(store, partitions)
-        self._people = StorePeople(store, partitions)
+        self._people = erasures.views
 
     async def waiting(self, tenant: str) -> Sequence[Json]:
         """Return the number and age of what is hidden but not erased, by kind."""
@@ -107,15 +86,18 @@ class StoreOversight:
         person, owner, ended = await self._store.rows(partition, named)
         if person is not None and person["what"] == "erasure":
             note = next((one for one in await self._people.notes(tenant, person["user"]) if one.id == known), None)
-            return None if note is None else _begun(note)
+            if note is None:
+                return await self.erasure(tenant, known)
+            return _begun(note) | {"reason": await self._erasures.explain_delay(note)}
         if owner is not None:
             return {"id": known, "kind": "owner", "time": None, "actor": None, "things": None, "state": "taking"}
         if ended is None:
             return None
-        left = await self._left(await self._read_things(partition, ended))
-        places = [] if left else await self._files(ended["time"])
+        found = await self._receipts.inspect(tenant, known)
+        left, remains = next(one.amount for one in found.remains if one.place == "views"), found.explain()
+        places = [*(one["place"] for one in remains), *found.unseen]
         state = "taking" if left else "overwriting" if places else "gone"
-        return _describe_finished(ended) | {"left": left, "places": places, "state": state}
+        return _describe_finished(ended) | {"left": left, "places": places, "remains": remains, "state": state}
 
     async def receipt(self, tenant: str, identifier: str) -> Json | None:
         """Return the signed receipt of an erasure, or of a memory or another thing that was erased."""
@@ -156,37 +138,6 @@ class StoreOversight:
         for what, days in kept:
             counts[what] = 0 if days is None else await self._due.older(tenant, what, max(0, at - days * DAY))
         return {"at": to_text(at), **counts}
-
-    # ---- inside ------------------------------------------------------------------------------------------------------
-
-    async def _read_things(self, partition: int, erasure: Row) -> Sequence[str]:
-        """Return the keys of the rows that went with an erasure, from its last fact."""
-        if not erasure["things"]:
-            return ()
-        async with self._opened() as log:
-            records = await read_at(log, partition, [erasure["offset"]])
-        payloads = [decode_fact(record, linked=False).payload for record in records]
-        return [key for payload in payloads if isinstance(payload, PersonErased) for key in payload.things]
-
-    async def _left(self, things: Sequence[str]) -> int:
-        """Return how many of these rows still exist."""
-        by_partition: dict[int, list[str]] = {}
-        for key in things:
-            known = parse_id(key.partition("/event/")[0].rpartition("/")[2])
-            if known is not None:
-                by_partition.setdefault(partition_of(slot_in(known), self._partitions), []).append(key)
-        left = 0
-        for partition, named in by_partition.items():
-            for start in range(0, len(named), _AT_ONCE):
-                rows = await self._store.rows(partition, named[start : start + _AT_ONCE])
-                left += sum(row is not None for row in rows)
-        return left
-
-    async def _files(self, ended: int) -> Sequence[str]:
-        """Return the places whose files may still contain what was erased at this time."""
-        found = [one.place for one in await self._places() if one.amount and (one.since or 0) <= ended + _LATE]
-        kafka = self._settings.runtime == "kafka" and self._clock() < ended + _TOPICS
-        return [*found, *(["Kafka's topics"] if kafka else [])]
 
 
 def _parse_cursor(tenant: str, cursor: str) -> tuple[int, str]:

@@ -7,19 +7,23 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from typing import Any
 
+from mnemolog.audit.proof.slot_scan import Footprint
 from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
-from mnemolog.domain.values.topics import OUTCOMES
+from mnemolog.domain.values.topics import COMMANDS, OUTCOMES
 from mnemolog.runtime.distributed.clients import app_name, cluster, redis, redis_files, store
+from mnemolog.runtime.distributed.remains import find_remains
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import Heard, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention import remains
-from mnemolog.runtime.retention.remains import NotPurged
+from mnemolog.runtime.retention.remains import NotPurged, Remainder
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.workers.inbox.offsets import wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_expiry import fetch_ranges
 from mnemolog.workers.log.kafka_records import outcome_of
 from mnemolog.workers.log.kafka_tail import tail_topic
 
@@ -107,6 +111,16 @@ class Distributed:
         """Yield the newest outcomes, then new ones as they come."""
         async for records in tail_topic(cluster(self._settings), OUTCOMES, last):
             yield _heard(records)
+
+    async def command_ends(self) -> Sequence[int]:
+        """Return the high watermarks, once the inbox is forwarded: commands may lie behind an open transaction."""
+        where = cluster(self._settings)
+        await wait_forwarded(where, self._settings.write_wait)
+        return [kept.stop for kept in await fetch_ranges(where, COMMANDS)]
+
+    async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
+        """Return what log, commands and files have of an erasure."""
+        return await find_remains(self._settings, found, commands, await self.uncleaned())
 
     async def uncleaned(self) -> Sequence[NotPurged]:
         """Return whether Redis' files may contain erased data."""

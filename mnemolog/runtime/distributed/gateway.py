@@ -21,7 +21,7 @@ from mnemolog.gateway.middleware import Gate, Watching
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import Backend, build_services
-from mnemolog.runtime.console.receipts import ErasureReceipts, no_others
+from mnemolog.runtime.console.receipts import ErasureReceipts
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.distributed.clients import cluster, store
 from mnemolog.runtime.distributed.connection import Connected
@@ -87,15 +87,8 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                     show_usage(watch.metrics, counted)
                 return await page(watch.metrics, roles)
 
-            receipts = ErasureReceipts(
-                where.log,
-                held.store,
-                None if settings.qdrant else models,
-                where.all_vectors if settings.qdrant else no_others,
-                lambda: receipt_key(settings, token_key),
-                now,
-                held.partitions,
-            )
+            own = None if settings.qdrant else models
+            receipts = ErasureReceipts(where, held.store, own, lambda: receipt_key(settings, token_key))
             backend = Backend(
                 settings=settings,
                 deployment=where,
@@ -113,7 +106,6 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                 token_key=token_key,
                 signatory=held.signatory,
                 receipts=receipts,
-                places=where.uncleaned,
                 metrics=render_metrics,
             )
             flushing = None if counted is None else Flushing(counted, where.usage)

@@ -1,6 +1,7 @@
 """`mnemolog worker retention`: the retention worker on Kafka and Redis.
 
 `UsageFollowing` removes the usage records of erased data, and keeps partitions without new records compacted.
+`expire_commands` deletes decided commands, which contain what was written, sooner than their topic would.
 """
 
 from __future__ import annotations
@@ -12,8 +13,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from mnemolog.domain.codec import Envelope
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.ports.usage import HOUR
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Outcome
+from mnemolog.domain.values.times import SECOND
+from mnemolog.domain.values.topics import COMMANDS, INBOX
 from mnemolog.runtime.distributed.clients import cluster, redis_files
 from mnemolog.runtime.distributed.connection import Connected
 from mnemolog.runtime.monitoring.instrumentation import Watch
@@ -22,11 +27,15 @@ from mnemolog.runtime.retention.loop import RetentionPorts, retaining
 from mnemolog.runtime.retention.remains import redis
 from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageErasing
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.workers.inbox.offsets import forwarded_offsets
 from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka_expiry import delete_old
 from mnemolog.workers.usage.kafka import KafkaUsage
 
 _log = logging.getLogger(__name__)
 _PAUSE = 5.0
+_EXPIRE_SECONDS = 60.0
 _MARK_SECONDS = 3_600.0
 
 
@@ -59,6 +68,15 @@ class UsageFollowing:
             await log.close()
 
 
+async def expire_commands(where: Cluster, store: Store, until: int) -> None:
+    """Delete what was published by a time (µs), as far as the views show that it is decided. Raises Unavailable."""
+    forwarded = await forwarded_offsets(where)
+    if forwarded:  # first, because a router that has lost its offsets looks in the commands for what it has forwarded
+        await delete_old(where, INBOX, until, forwarded)
+    reached = [await store.reached(partition) for partition in range(where.partitions)]
+    await delete_old(where, COMMANDS, until, {n: at.position.offset for n, at in enumerate(reached) if at})
+
+
 def _file(settings: Settings) -> Path:
     return settings.data / f"{settings.topic_prefix}usage-erasures"
 
@@ -80,13 +98,23 @@ class RetainingRole:
     async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         return await asyncio.gather(*map(self._held.commands.submit, envelopes))
 
+    async def _expire_commands(self) -> None:
+        while age := round(self._settings.command_hours * HOUR):
+            try:
+                await expire_commands(cluster(self._settings), self._held.store, now() - age)
+            except Unavailable as error:
+                _log.warning("decided commands stay longer than MNEMOLOG_COMMAND_HOURS: %s", error)
+            await asyncio.sleep(min(max(age / SECOND, 1.0), _EXPIRE_SECONDS))
+
     async def run(self) -> None:
         """Connect as soon as Kafka is available, and work until stopped."""
         try:
             await self._held.persist()
             async with asyncio.TaskGroup() as group:
                 following = group.create_task(self._following.run())
+                expiring = group.create_task(self._expire_commands())
                 await self._retaining.run()
+                expiring.cancel()
                 following.cancel()
         finally:
             await self._files.close()

@@ -13,6 +13,8 @@ from mnemolog.workers.log.kafka_topics import ExistingTopic
 IN_SYNC = "min.insync.replicas"
 _LARGEST = "max.message.bytes"
 _INDISPENSABLE = frozenset({"cleanup.policy", "retention.bytes", _LARGEST})
+_SHORTEST = {"retention.ms": 3_600_000, "segment.ms": 60_000, "max.compaction.lag.ms": 3_600_000}
+"""Times that may be shortened this far, so that erased data goes sooner."""
 _FOLLOWS = {
     "compression.type": "a publisher that hears outcomes needs a library for the codec",
     "message.timestamp.type": "Kafka 4 refuses what a sequencer writes whose clock is an hour ahead",
@@ -99,8 +101,10 @@ def _differing(settings: Mapping[str, str], there: ExistingTopic) -> Sequence[tu
 
 
 def _same(name: str, one: str, declared: str) -> bool:
-    """Return whether a setting is as declared. Kafka may write numbers and lists differently."""
+    """Return whether a setting is as declared, or safer. Kafka may write numbers and lists differently."""
     try:
+        if name in _SHORTEST and _SHORTEST[name] <= float(one) <= float(declared):
+            return True
         return float(one) == float(declared) or (name == _LARGEST and float(one) > float(declared))
     except ValueError:
         return sorted(one.split(",")) == sorted(declared.split(","))

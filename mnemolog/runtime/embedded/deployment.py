@@ -5,22 +5,25 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from functools import partial
 
+from mnemolog.audit.proof.slot_scan import Footprint
 from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder, SequencingLock, existing
+from mnemolog.runtime.embedded.remains import find_remains
 from mnemolog.runtime.embedded.views import fill_views, open_views
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import Heard, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention import remains
-from mnemolog.runtime.retention.remains import NotPurged
+from mnemolog.runtime.retention.remains import NotPurged, Remainder
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.workers.log.sqlite import next_offset
 
 _POLL = 0.2
 _PAGE = 1_000
@@ -114,6 +117,15 @@ class DataFolder:
                     await asyncio.sleep(_POLL)
         finally:
             await log.close()
+
+    async def command_ends(self) -> Sequence[int]:
+        """Return the offset that the next command will get."""
+        with closing(existing(self._settings).connection()) as database:
+            return [next_offset(database, "commands")]
+
+    async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
+        """Return what log, commands and files have of an erasure."""
+        return await asyncio.to_thread(find_remains, self._settings, found, commands)
 
     async def uncleaned(self) -> Sequence[NotPurged]:
         """Return whether the vector index's files may contain erased data."""

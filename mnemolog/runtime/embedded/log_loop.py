@@ -18,7 +18,9 @@ import logging
 import secrets
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
+from concurrent import futures
 from functools import partial
 
 from mnemolog.domain.codec import Encode, Envelope, encode_command
@@ -26,7 +28,7 @@ from mnemolog.domain.ports.queries import Published
 from mnemolog.domain.values.errors import MnemologError, Unavailable, WriteRefused
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.records import FactRecord
-from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.rules import ERASE_LIMIT, Rules
 from mnemolog.domain.values.times import DAY
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.row_cache import RowCache
@@ -35,6 +37,7 @@ from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.file_watcher import LockWatch
 from mnemolog.runtime.embedded.inbox import BESIDE, Callers, Inbox, Waiting, settle, tell
 from mnemolog.runtime.embedded.rewriting import NightlyRewrite
+from mnemolog.runtime.embedded.scrubbing import LONG, announce_wait, scrub_database
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.process.clock import now
@@ -128,6 +131,7 @@ class Embedded:
         self._rewriting = NightlyRewrite(self.log, folder.database, night)
         self._expiring = self._suffering = False
         self._seen = -1
+        self._finishing: deque[futures.Future[int]] = deque()
 
     # ---- for the HTTP interface --------------------------------------------------------------------------------------
 
@@ -144,6 +148,23 @@ class Embedded:
         self._stopping.set()
         self._inbox.wake()
         ended(self._thread, "the log to be closed")
+
+    def finish_erasures(self) -> int:
+        """Block until the eraser is done and the database has no trace of what it took. Raises Unavailable.
+
+        Returns the end of the facts at that moment.
+        """
+        finished: futures.Future[int] = futures.Future()
+        self._finishing.append(finished)
+        self._inbox.wake()
+        announced = False
+        while not futures.wait([finished], LONG).done:
+            if self.trouble or not self._thread.is_alive():
+                raise Unavailable(self.trouble or _STOPPED)
+            if self.sequencing.erasing and not announced:
+                announce_wait(self._folder, "finishing a large erasure")
+                announced = True
+        return finished.result()
 
     @property
     def trouble(self) -> str:
@@ -251,6 +272,8 @@ class Embedded:
                 resting = not arrived and self._rests()
                 if not resting:
                     await self._round(arrived)
+                if self._finishing and not self._sequencing.state.erasing:
+                    await self._scrub()
                 if not arrived:
                     self._folder.require_in_place()
             except DISK_ERRORS as error:
@@ -315,7 +338,7 @@ class Embedded:
         if until is None and await self._project(None):
             done = True
         self._stand()
-        facts = BESIDE if self._inbox.users_write else FACTS
+        facts = ERASE_LIMIT if self._finishing else BESIDE if self._inbox.users_write else FACTS
         proposed = proposals(self._sequencing.state, secrets.token_bytes, self._encode, facts)
         if proposed:
             await self.log.append(0, proposed)
@@ -361,6 +384,17 @@ class Embedded:
             self._expiring = True
             if await self._rewriting.step():
                 self._to_scrub = self._to_scrub or now()
+
+    async def _scrub(self) -> None:
+        """Answer those who wait in `finish_erasures`."""
+        self._sequencing.save()
+        while self._finishing:
+            finished = self._finishing.popleft()
+            try:
+                await scrub_database(self._folder, self.log)
+                finished.set_result(await self.log.end(0))
+            except DISK_ERRORS as error:  # no room for a copy of the file, say: writes can go on
+                finished.set_exception(error)
 
     async def _suffer(self, error: Exception, arrived: Sequence[Waiting]) -> None:
         """Tell all callers what is wrong with the disk, then start again from the facts."""

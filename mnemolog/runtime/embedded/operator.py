@@ -6,6 +6,7 @@ If a server runs, the command is written into its file, and the server decides i
 from __future__ import annotations
 
 import asyncio
+import math
 import secrets
 import time
 from collections.abc import Sequence
@@ -15,17 +16,27 @@ from mnemolog.domain.codec import Encode, Envelope, decode_outcome
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
 from mnemolog.domain.values.records import CommandRecord
-from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.rules import ERASE_LIMIT, Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.projections.people import StorePeople
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.projections.views import keys
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder, SequencingLock, existing
+from mnemolog.runtime.embedded.scrubbing import (
+    LONG,
+    announce_wait,
+    is_dirty,
+    report_failure,
+    scrub_database,
+    scrub_vectors,
+)
 from mnemolog.runtime.embedded.views import open_views
 from mnemolog.runtime.operator import accepted, envelope_of
+from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageErasing
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.sqlite import SqliteLog
@@ -35,7 +46,6 @@ from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 _WAIT = 10.0
 _POLL = 0.02
-_SCRUB_SECONDS = 1.0
 
 
 class LocalOperator:
@@ -57,8 +67,11 @@ class LocalOperator:
         self.usage = self._folder.usage()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        """Close the folder."""
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        """Close the folder. Unless the command was interrupted, finish erasures first."""
+        if kind is None or issubclass(kind, Exception):
+            with report_failure(self._folder):
+                await self._finish_erasures()
         await self.usage.close()
         await self.store.close()
         await self._log.close()
@@ -76,6 +89,43 @@ class LocalOperator:
             return await _sequenced(lock, self._folder, self._log, self.store, records, self._rules, self._encode)
         finally:
             lock.release()
+
+    async def _finish_erasures(self) -> None:
+        """Finish what this command or a killed program has begun. A running server does that itself."""
+        notes = [note for note in await self.people.notes() if note.what != "hold"]
+        if not (notes or is_dirty(self._folder) or await self._has_work_left()):
+            return
+        lock = SequencingLock(self._folder)
+        if not lock.acquire():
+            return
+
+        async def decide(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
+            records = [self._encode(envelope) for envelope in envelopes]
+            await self._log.append(0, records)
+            await decide_all(self._folder, self._log, self.store, self._rules, self._encode)
+            return [outcome for record in records if (outcome := await _shown(self._log, self.store, record))]
+
+        try:
+            await decide([])
+            await PeopleUpkeep(decide, self.store).resume_erasures()
+            await scrub_database(self._folder, self._log)
+            await scrub_vectors(self._folder, await self._log.end(0))
+        finally:
+            lock.release()
+
+    async def _has_work_left(self) -> bool:
+        """Tell whether commands are undecided, or the eraser has not begun with something that is hidden."""
+        hidden = await self.store.names(0, keys.prefix("hidden"))
+        if any(name.endswith(('"owner"]', '"memory"]')) for name, _ in hidden):
+            return True
+        reached = await self.store.checkpoint(0)
+        return (reached.position.offset if reached else 0) < (await self._log.bounds(0))[1]
+
+
+async def finish_erasures(settings: Settings) -> None:
+    """Finish the erasures in a folder, as the end of an operator's command does."""
+    async with LocalOperator(settings):
+        pass
 
 
 async def _sequenced(
@@ -127,18 +177,21 @@ async def decide_all(folder: Folder, log: SqliteLog, store: SqliteStore, rules: 
         await sequencing.start()
         erasing = UsageErasing(log, usage, FollowedOffsets(folder.usage_places), forget=lambda _: None)
         await erasing.step()
+        announce_at = time.monotonic() + LONG
         while True:
             while (transaction := await sequencing.step()) is not None:
                 await erasing.take(transaction.facts)
-            proposed = proposals(sequencing.state, secrets.token_bytes, encode)
+            proposed = proposals(sequencing.state, secrets.token_bytes, encode, ERASE_LIMIT)
             if not proposed:
                 break
+            if time.monotonic() > announce_at:
+                announce_wait(folder, "finishing a large erasure")
+                announce_at = math.inf
             await log.append(0, proposed)
         sequencing.save()
         projector = Projector(log, store)
         while await projector.step():
             pass
-        await log.scrub(_SCRUB_SECONDS)  # the server removes the rest at night
     finally:
         await usage.close()
         connection.close()

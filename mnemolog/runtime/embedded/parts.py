@@ -7,7 +7,7 @@ must first take the folder's sequencing lock.
 from __future__ import annotations
 
 import secrets
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import ExitStack, asynccontextmanager
 from functools import cached_property, partial
 from types import TracebackType
@@ -21,15 +21,17 @@ from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.deployment import DataFolder
 from mnemolog.runtime.embedded.log_loop import Embedded
+from mnemolog.runtime.embedded.scrubbing import is_quick, report_failure, scrub_vectors
 from mnemolog.runtime.embedded.self_check import SelfCheck
 from mnemolog.runtime.monitoring.instrumentation import Watch, WatchedSearch
 from mnemolog.runtime.monitoring.partitions import LocalRole, page
 from mnemolog.runtime.monitoring.tracing import tracing
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.threads import HostedThread
+from mnemolog.runtime.process.threads import HostedThread, run_blocking
 from mnemolog.runtime.retention.auditor_key import receipt_key
 from mnemolog.runtime.retention.loop import RetainingBeside, RetentionPorts
-from mnemolog.runtime.retention.remains import NotPurged, vectors
+from mnemolog.runtime.retention.people import PeopleUpkeep
+from mnemolog.runtime.retention.remains import vectors
 from mnemolog.runtime.retention.usage_log import Flushing, recorder, show_usage
 from mnemolog.runtime.search.index_thread import Indexing, kept_in
 from mnemolog.runtime.search.model import WaitingEmbedder
@@ -103,6 +105,7 @@ class Parts:
         self.services = build_services(self._backend)
         self._all: tuple[Embedded | HostedThread, ...] = (core, *self._beside)
         self._stack = ExitStack()
+        self._people = PeopleUpkeep(core.propose, core.store)
 
     def on_failure(self, end: Callable[[], None]) -> None:
         """Set what to call if a part fails: the others cannot continue without it."""
@@ -114,13 +117,27 @@ class Parts:
         """Whether a part has failed."""
         return any(part.failed is not None for part in self._all)
 
+    def finish_erasures(self, *, indexing: bool = True) -> None:
+        """Block until no file has a trace of what was erased, or say on stderr why not. Any thread may call it."""
+        if self.failed or self.core.trouble:
+            return
+        with report_failure(self._folder):
+            run_blocking(self._people.resume_erasures())
+            end = self.core.finish_erasures()
+            run_blocking(scrub_vectors(self._folder, end, self.index.loading.purge if indexing else None))
+
     def __enter__(self) -> Self:
         """Start all parts, and wait until everything in the log is decided. Raises what prevents it."""
         with ExitStack() as stack:  # stops all parts in reverse order, even after another interrupt
-            stops = (self.core.stop, self.index.stop, self._asked.stop, *(thread.stop for thread in self._beside))
-            for stop in (self._watch.tracing.close, *stops):
+            stack.callback(self._watch.tracing.close)
+            stack.callback(self.core.stop)
+            last_work = stack.enter_context(ExitStack())
+            for stop in (self.index.stop, self._asked.stop, *(thread.stop for thread in self._beside)):
                 stack.callback(stop)
             self.core.start()
+            with report_failure(self._folder):  # before any call, so that none sees or changes what is to be erased
+                run_blocking(self._people.resume_erasures())
+            last_work.callback(self.finish_erasures, indexing=False)
             self.index.start()
             for thread in self._beside:
                 thread.start()
@@ -142,16 +159,12 @@ class Parts:
 
         settings, where, token_key = self._backend.settings, self._backend.deployment, self._folder.token_key()
 
-        async def places() -> Sequence[NotPurged]:
-            return [*await where.uncleaned(), await self.core.not_scrubbed()]
+        def hurry() -> None:
+            if is_quick(self._folder):
+                self.finish_erasures()
 
         receipts = ErasureReceipts(
-            where.log,
-            self.core.store,
-            self.index.loading,
-            lambda: where.all_vectors()[1:],
-            lambda: receipt_key(settings, token_key),
-            now,
+            where, self.core.store, self.index.loading, lambda: receipt_key(settings, token_key), hurry
         )
         app = build_app(
             self._backend,
@@ -160,7 +173,6 @@ class Parts:
             token_key=token_key,
             signatory=self._signatory,
             receipts=receipts,
-            places=places,
             metrics=self._render_metrics,
             integrity=self._checking.integrity,
         )

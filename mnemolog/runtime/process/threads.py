@@ -41,6 +41,20 @@ def ended(thread: threading.Thread, what: str) -> None:
         thread.join()
 
 
+def run_blocking(work: Coroutine[Any, Any, None]) -> None:
+    """Run a coroutine to its end on a loop of its own, also if the caller's thread runs another."""
+    running = None
+    with suppress(RuntimeError):
+        running = asyncio.get_running_loop()
+    if running is None:
+        # Unlike `asyncio.run`, this leaves the loop alone that the program may have set for its thread.
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            runner.run(work)
+    else:
+        with ThreadPoolExecutor(1, "mnemolog-blocking") as other:
+            other.submit(asyncio.run, work).result()
+
+
 def finish_loading() -> None:
     """Wait some seconds for `Unwaited` threads. For programs that are not ours to end directly, as `leave` does."""
     for thread in threading.enumerate():

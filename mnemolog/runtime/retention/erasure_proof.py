@@ -1,123 +1,173 @@
-"""Find what is left of something that was erased, for its receipt: in log, commands, views and vectors."""
+"""Find what is left of something that was erased, and make its receipt. Servers and auditors do that alike."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import NamedTuple
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple, TypeVar
 
+from mnemolog.audit.fact_index import FactIndex
 from mnemolog.audit.log_reader import About, Facts, collected
-from mnemolog.audit.proof.erasure_receipt import NothingErased, Scan, commands_left, scanned
+from mnemolog.audit.proof.erasure_receipt import NothingErased, Scan, commands_left, receipt, scanned
+from mnemolog.audit.proof.slot_scan import Footprint, name_thing, scan_slots
 from mnemolog.domain.aggregates import message, session
-from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.aggregates.person import THINGS, PersonErased
+from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.audit import StoredVectors
 from mnemolog.domain.values.errors import Corrupt, Unavailable
-from mnemolog.domain.values.records import FactRecord
+from mnemolog.domain.values.ids import parse_id, partition_of, slot_in
+from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
-from mnemolog.projections.views import keys
+from mnemolog.domain.values.times import from_text, to_text
+from mnemolog.runtime.ports import Deployment
+from mnemolog.runtime.retention.remains import Remainder
+
+_T = TypeVar("_T")
+_ROWS_AT_ONCE = 500
+_NOT_COVERED = "backups, exports, copies made by consumers of the log, and the disks of Kafka and of a Qdrant server"
+CountRows = Callable[[int, Sequence[str]], Awaitable[int]]
+"""Returns how many of these rows a partition of the views has."""
+OpenIndex = Callable[[], StoredVectors]
 
 
-class Traced(NamedTuple):
-    """What the log says of an erasure, what is left there, and where else to look.
-
-    `rows` are the keys of the rows that went, `memories` the ids of the vectors.
-    """
+class Inspection(NamedTuple):
+    """What the log says of an erasure, what each searched place has left, and which could not be searched."""
 
     scan: Scan
-    partition: int
-    left: Mapping[str, int]
-    rows: Sequence[str]
-    memories: Sequence[str]
-
-
-class Looked(NamedTuple):
-    """How many vectors are left, and which indexes could not be searched. `left` is empty if there were none."""
-
-    left: Mapping[str, int]
+    footprint: Footprint
+    remains: Sequence[Remainder]
     unseen: Sequence[str]
 
+    def explain(self) -> list[Json]:
+        """Return the places where something is left."""
+        return [
+            {**one._asdict(), "until": one.until and to_text(one.until), "partitions": list(one.partitions)}
+            for one in self.remains
+            if one.amount
+        ]
 
-async def trace(log: Facts, partitions: int, named: str, event: int | None = None) -> Traced:
-    """Search the log for a stream, by its name or an id in it; `event` names one event of a session.
+    def make_receipt(self, created: int) -> Json:
+        """Return the unsigned receipt. `created` must precede the inspection, as later heads may have newer facts."""
+        left = {one.place: one.amount for one in self.remains}
+        more = {"partitions": sorted(self.footprint.values), "remains": self.explain(), "not_covered": _NOT_COVERED}
+        return receipt(self.scan, to_text(created), left, self.unseen) | more
 
-    Raises NothingErased, Corrupt, Unavailable.
+
+@dataclass(frozen=True, slots=True)
+class Inspector:
+    """Searches a deployment.
+
+    `closed_indexes` lists the vector indexes that this process does not have open; `find_points` asks the one that it
+    has. Without `facts`, whole partitions are read: an auditor need not trust the views.
     """
-    stream, slot = await _stream(log, partitions, named)
-    (partition,) = About(stream=stream).partitions(partitions)
-    scan = await scanned(log, partition, stream, slot, _entry(stream, named, event))
-    things = _things(scan)
-    left = {
-        "log": scan.left() + await _standing(log, partitions, things),
-        "commands": await commands_left(log, partition, scan),
-    }
-    memories = sorted({own_id(one) for one in (stream, *things) if kind_of(one) == "memory"})
-    return Traced(scan, partition, left, sorted({*_rows(scan), *things}), memories)
 
+    deployment: Deployment
+    count_rows: CountRows
+    closed_indexes: Callable[[], Iterable[OpenIndex]]
+    find_points: Callable[[Sequence[str]], Awaitable[Sequence[str]]] | None = None
+    facts: FactIndex | None = None
 
-async def in_indexes(indexes: Iterable[Callable[[], StoredVectors]], memories: Sequence[str]) -> Looked:
-    """Count what is left of memories in indexes that no other process has open."""
-    left: dict[str, int] = {}
-    unseen: list[str] = []
-    for opened in indexes if memories else ():
-        try:
-            left["vectors"] = left.get("vectors", 0) + await _points(opened, set(memories))
-        except (Corrupt, Unavailable) as error:
-            unseen.append(f"vectors: {error}")
-    return Looked(left, unseen)
+    async def inspect(self, named: str, event: int | None = None, *, tenant: str | None = None) -> Inspection:
+        """Search for a stream, by its name or an id in it; `event` names one event of a session.
 
-
-def _things(scan: Scan) -> set[str]:
-    """If a person was erased, return the keys of all rows that went with that erasure."""
-    said = [canonical_json.reread(record.value or b"")["body"] for record in scan.erasures]
-    return {thing for body in said for thing in body.get("things", ())}
-
-
-async def _standing(log: Facts, partitions: int, things: set[str]) -> int:
-    """Return the number of facts about these things that still have a value."""
-    if not things:
-        return 0
-
-    def about(record: FactRecord) -> bool:
-        if record.value is None or record.headers.get("ce_type", ".").split(".")[1] == "erased":
-            return False
-        name, entry = record.headers.get("stream", ""), record.headers.get("ce_subject", "")
-        return not things.isdisjoint((name, f"{name}/{entry}", f"{tenant_of(name)}/{entry}" if name else ""))
-
-    return len(await collected(log, range(partitions), about))
-
-
-async def _stream(log: Facts, partitions: int, named: str) -> tuple[str, int]:
-    about = About(stream=named)
-    for record in await collected(log, about.partitions(partitions), about.wants):
-        return record.headers["stream"], int(record.headers["slot"])
-    message = f"the log knows of no stream {named}"
-    raise NothingErased(message)
-
-
-def _entry(stream: str, named: str, event: int | None) -> str | None:
-    """Return the subject if only one entry is meant: an event, or a message by its id. None means the whole stream.
-
-    A group has the same id as its first message, so the group itself must be named in full.
-    """
-    if event is not None:
-        return session.entry(event)
-    return message.entry(named) if kind_of(stream) == "group" and "/" not in named else None
-
-
-def _rows(scan: Scan) -> Iterable[str]:
-    """Return the keys of the rows that the erased entries had."""
-    tenant, identifier = tenant_of(scan.stream), own_id(scan.stream)
-    for subject in filter(scan.means, {one["subject"] for one in scan.erased.values()}):
-        if subject.startswith("event/"):
-            yield keys.event(tenant, identifier, int(subject.removeprefix("event/")))
-        elif subject.startswith("message/"):
-            yield keys.message(tenant, subject.removeprefix("message/"))
+        Raises NothingErased, also for what is not of `tenant`; Corrupt; Unavailable.
+        """
+        partitions, slot = self.deployment.partitions, About(stream=named).slot
+        if slot is None:
+            raise _unknown_stream(named)
+        home = partition_of(slot, partitions)
+        scan = await self._read("", [slot], lambda log: _scan_stream(log, home, named, event, tenant))
+        found, commands = _make_footprint(scan, home), None
+        if found.wide:
+            some = range(partitions) if found.slots is None else {partition_of(one, partitions) for one in found.slots}
+            await self._read(found.tenant, found.slots, lambda log: scan_slots(log, some, found))
         else:
-            yield scan.stream
+            commands = await self._read("", (), lambda log: commands_left(log, home, scan))
+        remains, unseen = [await self._search_views(found.things)], list[str]()
+        if memories := sorted(own_id(one) for one in found.things if kind_of(one) == "memory"):
+            remains += await self._search_vectors(memories, unseen)
+        return Inspection(scan, found, [*await self.deployment.find_remains(found, commands), *remains], unseen)
+
+    async def _read(self, tenant: str, slots: Collection[int] | None, work: Callable[[Facts], Awaitable[_T]]) -> _T:
+        """Work on the facts of some slots, or else of a tenant. That may take seconds, so it has its own thread."""
+        selection = self.facts and await (self.facts.tenant(tenant) if slots is None else self.facts.slots(slots))
+
+        async def run() -> _T:
+            async with self.deployment.log() as log:
+                return await work(log if selection is None else selection.reader(log))
+
+        return await asyncio.to_thread(asyncio.run, run())
+
+    async def _search_views(self, things: Iterable[str]) -> Remainder:
+        keys, rows = defaultdict[int, list[str]](list), Counter[int]()
+        for thing in things:
+            if (slot := _find_slot(thing)) is not None:
+                keys[partition_of(slot, self.deployment.partitions)].append(thing)
+        for partition, named in keys.items():
+            for start in range(0, len(named), _ROWS_AT_ONCE):
+                rows[partition] += await self.count_rows(partition, named[start : start + _ROWS_AT_ONCE])
+        return Remainder("views", rows.total(), "they follow the log within seconds", None, sorted(+rows))
+
+    async def _search_vectors(self, memories: Sequence[str], unseen: list[str]) -> Sequence[Remainder]:
+        async def search(open_index: OpenIndex) -> int:
+            index = open_index()
+            try:
+                return await index.count_stored(memories)
+            finally:
+                await index.close()
+
+        counts = []
+        try:
+            if self.find_points is not None:
+                counts.append(len(await self.find_points(memories)))
+        except Unavailable as error:
+            unseen.append(f"vectors: {error}")
+        for open_index in self.closed_indexes():
+            try:
+                counts.append(await asyncio.to_thread(asyncio.run, search(open_index)))
+            except (Corrupt, Unavailable) as error:
+                unseen.append(f"vectors: {error}")
+        why = "an index follows the log within seconds; an unused one goes by `mnemolog vectors migrate --drop`"
+        return [Remainder("vectors", sum(counts), why)] if counts else []
 
 
-async def _points(opened: Callable[[], StoredVectors], memories: set[str]) -> int:
-    index = opened()
-    try:
-        return len([point async for point in index.points() if point.id in memories])
-    finally:
-        await index.close()
+async def _scan_stream(log: Facts, partition: int, named: str, event: int | None, tenant: str | None) -> Scan:
+    records = await collected(log, [partition], About(stream=named).wants)
+    if not records or tenant not in {None, records[0].headers["tenant"]}:
+        raise _unknown_stream(named)
+    stream, entry = records[0].headers["stream"], None
+    if event is not None:
+        entry = session.entry(event)
+    elif kind_of(stream) == "group" and "/" not in named:  # a group has its first message's id, so it is named in full
+        entry = message.entry(named)
+    return await scanned(log, partition, stream, int(records[0].headers["slot"]), entry)
+
+
+def _make_footprint(scan: Scan, partition: int) -> Footprint:
+    """Return what the erased stream itself tells."""
+    things = {name_thing(scan.stream, one["subject"]) for one in scan.erased.values() if scan.means(one["subject"])}
+    last = decode_fact(scan.erasures[-1], linked=False)
+    found = Footprint(tenant_of(scan.stream), {scan.slot}, things, from_text(scan.until), last.offset)
+    found.values[partition] = scan.left()
+    found.wide = kind_of(scan.stream) in {"person", "owner", "space"}
+    if isinstance(closed := last.payload, PersonErased):
+        if closed.ends != "erasure":
+            detail = f"{scan.stream} is not the erasure of a person"
+            raise NothingErased(detail)
+        things.update(closed.things)
+        slots = closed.extent.slots if closed.extent else None
+        if closed.extent is None and len(closed.things) < THINGS:
+            slots = [slot for thing in things if (slot := _find_slot(thing)) is not None]
+        found.slots = None if slots is None else {scan.slot, *slots}
+    return found
+
+
+def _find_slot(thing: str) -> int | None:
+    identifier = parse_id(thing.rsplit("/", 3)[-3] if kind_of(thing) == "event" else own_id(thing))
+    return None if identifier is None else slot_in(identifier)
+
+
+def _unknown_stream(named: str) -> NothingErased:
+    return NothingErased(f"the log knows of no stream {named}")

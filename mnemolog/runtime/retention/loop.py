@@ -16,12 +16,11 @@ from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.errors import Corrupt, MnemologError
 from mnemolog.domain.values.times import SECOND
-from mnemolog.projections.people import StorePeople
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.process.threads import until_stopped
 from mnemolog.runtime.retention.nights import NIGHTS, Nights
-from mnemolog.runtime.retention.people import ErasablePeople
+from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.runtime.retention.remains import WaitingPlace, hidden, show
 from mnemolog.runtime.settings.nightly import Done, Nightly
 from mnemolog.runtime.settings.settings import Settings
@@ -46,7 +45,7 @@ class Retaining:
         places: Sequence[WaitingPlace] = (),
         *,
         tidy: Callable[[], None] = lambda: None,
-        people: ErasablePeople | None = None,
+        people: PeopleUpkeep | None = None,
         nights: Nights | None = None,
     ) -> None:
         """`pause` is the number of seconds between two checks.
@@ -88,13 +87,13 @@ class Retaining:
         self._tell("timers", await self._counted("timers", self._retention.tick(self._clock())))
         now = self._clock()
         if self._people is not None:
-            await self._people.go_on(now)
+            await self._people.step(now)
         night, done = self._nightly.last(now), self._done.read()
         if done is None:  # after the first start, wait for the next night
             self._done.write(night)
         elif night > done or done > now:  # `done > now`: the clock was wrong, and must not delay the next sweep
             if self._people is not None:
-                await self._people.hold_more()
+                await self._people.extend_holds()
             report = await self._counted("sweep", self._retention.sweep(night))
             self._tell("sweep", report)
             self._nights.add(night, now, report)
@@ -171,7 +170,7 @@ def retaining(
     nightly = Nightly(settings.retention_at, settings.retention_zone)
     done = Done(settings.data / "last-sweep")
     places, nights = [hidden(due, clock), *places], Nights(settings.data / NIGHTS)
-    people = ErasablePeople(held.propose, StorePeople(held.store, held.partitions))
+    people = PeopleUpkeep(held.propose, held.store, held.partitions)
     return Retaining(
         retention, nightly, done, clock, metrics, places=places, tidy=held.tidy, people=people, nights=nights
     )

@@ -34,6 +34,16 @@ class NotPurged(NamedTuple):
         return 0.0 if self.since is None else max(0, now - self.since) / SECOND
 
 
+class Remainder(NamedTuple):
+    """What a place has, or may have, of one erasure; why; and when (µs) it should be gone, if that is known."""
+
+    place: str
+    amount: int
+    why: str = ""
+    until: int | None = None
+    partitions: Sequence[int] = ()
+
+
 WaitingPlace = Callable[[], Awaitable[NotPurged]]
 
 

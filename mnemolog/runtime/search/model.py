@@ -154,6 +154,10 @@ class Scrubs(Protocol):
         """Remove them from the engine's log, if there are any and it is time; return whether that was done."""
         ...
 
+    async def purge(self, gone: Sequence[str]) -> None:
+        """Remove points, and scrub at once."""
+        ...
+
 
 class Loading:
     """Stands for an embedder and an index while they are loaded. Implements the ports `Embedder` and `Vectors`.
@@ -228,6 +232,13 @@ class Loading:
     def dimension(self) -> int:
         """The length of every vector."""
         return self._model().dimension
+
+    async def purge(self, gone: Sequence[str]) -> bool:
+        """Remove memories from a folder's index and from its files; return False if it is not open."""
+        vectors = self._vectors
+        if isinstance(vectors, Scrubs):
+            await vectors.purge(gone)
+        return vectors is not None
 
     async def scrub(self) -> bool:
         """Remove erased vectors from the engine's log if necessary; return whether that was done."""

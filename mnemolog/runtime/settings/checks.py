@@ -35,6 +35,7 @@ _SERVER = re.compile(r"\[[^]]+\](:\d+)?|[^\s:/]*(:\d+)?|[0-9A-Fa-f:.]+")
 _PREFIX_OF_TOPICS = re.compile(r"[A-Za-z0-9._-]*")
 _ORIGIN = re.compile(r"\*|https?://[^\s/@?#*]+")
 _WAITS = ("write_wait", "search_wait", "oidc_pause", "extract_wait")
+_YEAR_HOURS = 8_760
 _LEAST = {
     "token_seconds": 1,
     "command_days": 1,
@@ -74,6 +75,8 @@ def _values(settings: Settings) -> Iterator[str]:
     for name, least in _LEAST.items():
         if (number := getattr(settings, name)) < least:
             yield f"{variable(name)} must be {least} or more, not {number}"
+    if not 0 <= settings.command_hours <= _YEAR_HOURS:
+        yield f"MNEMOLOG_COMMAND_HOURS must be 0 to {_YEAR_HOURS}, not {settings.command_hours}"
     if not settings.audit_every > 0:
         yield f"MNEMOLOG_AUDIT_EVERY must be more than 0 seconds, not {settings.audit_every}"
     try:

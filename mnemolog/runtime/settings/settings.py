@@ -81,7 +81,10 @@ class Settings:
     embed_url: Annotated[str, "the URL that runs a model named api:NAME: OpenAI's protocol, up to /v1"] = ""
     embed_key: Annotated[str, "the API key for it, if it requires one"] = field(default="", repr=False)
     never: Annotated[bool, "allow lifecycle strategies with the trigger `never`"] = False
-    command_days: Annotated[int, "days for which commands are kept after their decision"] = 7
+    command_days: Annotated[int, "days for which a data folder keeps decided commands"] = 7
+    command_hours: Annotated[
+        float, "hours after which the retention worker deletes decided commands from Kafka; 0 leaves it to the topic"
+    ] = 0.0
     grace_days: Annotated[int, "days for which soft-deleted data is kept before it is erased"] = 30
     retention_at: Annotated[str, "the time of the nightly retention sweep, HH:MM"] = "02:00"
     retention_zone: Annotated[str, "the time zone of retention_at, such as UTC or Europe/Berlin"] = "UTC"

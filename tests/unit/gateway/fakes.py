@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -47,6 +48,7 @@ from mnemolog.projections.stores.matching import said
 from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.ports import Ports
 from mnemolog.service.services import Services
+from tests.doubles.usage import MemoryUsage
 
 KEY = b"k" * 32
 NOW = 1_763_468_800_000_000
@@ -419,9 +421,9 @@ class Server:
         usage: Any = None,
         figures: Any = None,
         issuer: Any = None,
-        whole: Any = None,
         grants: Any = None,
         people: Any = None,
+        command_ends: Any = lambda: asyncio.sleep(0, [0]),
         once: Any = None,
         **settings: Any,
     ) -> None:
@@ -441,7 +443,8 @@ class Server:
             entropy=self._entropy,
             recorder=recorder,
             people=people,
-            erase_tenant=whole,
+            command_ends=command_ends,
+            open_usage=lambda: nullcontext(MemoryUsage()),
         )
         gateway = Gateway(
             services=Services(ports),

@@ -9,7 +9,6 @@ import pytest
 from mnemolog.domain.aggregates.maintenance import CompleteExtraction
 from mnemolog.domain.erasure.owner import EraseOwner
 from mnemolog.domain.erasure.ranges import Erase
-from mnemolog.domain.ports.queries import WholeErased
 from mnemolog.domain.values.times import DAY
 from tests.unit.gateway.fakes import API_TOKEN, NOW, Server, World, client_row, sha256, token_row
 
@@ -139,27 +138,3 @@ def test_an_agent_lists_due_extractions_and_completes_them() -> None:
     assert server.api("POST", f"memory/{space}/sessions/{session}/extraction/").status_code == 204
     assert isinstance(server.world.envelopes[-1].command, CompleteExtraction)
     assert server.api("GET", f"memory/{session}/extractions/").status_code == 404
-
-
-def test_a_tenant_is_erased_by_who_may_and_says_whether_it_is_done() -> None:
-    """The tenant is the asking one; a server without the means says so; an id beside it is refused."""
-    asked: list[tuple[str, str]] = []
-
-    async def whole(tenant: str, actor: str) -> WholeErased:
-        asked.append((tenant, actor))
-        return WholeErased(3, 2, 1, done=False)
-
-    world = World(clients_by_id={"planner": [client_row(roles=["eraser"])]})
-    said = Server(world, whole=whole).sap("POST", ERASURES, json={"kind": "tenant"})
-    assert said.status_code == 202
-    assert said.json() == {
-        "kind": "tenant",
-        "id": asked[0][0],
-        "owners": 3,
-        "spaces": 2,
-        "hiddenBefore": 1,
-        "done": False,
-    }
-    assert Server(world, whole=whole).sap("POST", ERASURES, json={"kind": "tenant", "id": "x"}).status_code == 400
-    assert Server(world).sap("POST", ERASURES, json={"kind": "tenant"}).status_code == 503
-    assert len(asked) == 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import secrets
 from typing import Any
 
 import pytest
@@ -12,7 +13,9 @@ from mnemolog.domain.codec import Envelope, decode_outcome, encode_command
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.projections.people import StorePeople
-from mnemolog.runtime.retention.people import ErasablePeople, one_by_one
+from mnemolog.runtime.retention.people import PeopleUpkeep
+from mnemolog.service.bus import CommandBus, propose_each
+from mnemolog.service.person_erasure import ErasablePeople
 from tests.unit.gateway.fakes import API_TOKEN, Server, World, client_row, sha256, token_row
 from tests.unit.gateway.native.test_audit import audits_of
 from tests.unit.pipeline import Pipeline
@@ -57,6 +60,9 @@ class Town(Pipeline):
         self.say(add_memory("of another tenant"), tenant="bolt")
         self.project()
 
+    async def command_ends(self):
+        return [(await self.log.bounds(partition))[1] for partition in range(self.partitions)]
+
     async def submit(self, envelope: Envelope) -> Outcome:
         """Decide a command on the caller's loop, and project it."""
         record = encode_command(envelope)
@@ -80,12 +86,12 @@ def served(town: Town, audits: LogAudits | None = None, **client: Any) -> Server
     world = World()
     world.clients_by_id = {"planner": [client_row(**client)]}
     world.tokens = {sha256(API_TOKEN): token_row(user="ann")}
-    return Server(world, audits, people=served_people(town))
+    return Server(world, audits, people=served_people(town), command_ends=town.command_ends)
 
 
 def served_people(town: Town) -> ErasablePeople:
     """Return the port over it."""
-    return ErasablePeople(one_by_one(town.submit), StorePeople(town.store, town.partitions))
+    return ErasablePeople(CommandBus(propose_each(town.submit), secrets.token_bytes), town.store, town.partitions)
 
 
 def test_all_people_are_listed_by_name_a_page_at_a_time(town: Town) -> None:
@@ -230,7 +236,7 @@ def test_a_hold_outlives_every_deletion_until_it_is_released(town: Town) -> None
     line = served_people(town)
     town.say(late := add_memory("later", agent="newcomer"))
     town.project()
-    asyncio.run(line.hold_more())
+    asyncio.run(line.holds.extend())
     assert town.ask(erase_owner(agent="newcomer")).reason == "held"
     assert town.ask(erase_owner(agent="cook")).reason == "held"
     assert late.target.agent == "newcomer"
@@ -244,9 +250,9 @@ def test_an_erasure_that_was_cut_short_goes_on_by_itself(town: Town) -> None:
     """The note in the log is enough: the next look of the retention worker does the rest, and takes the name."""
     note = town.say(erase_person())
     town.project()
-    asyncio.run(served_people(town).go_on(town.now))
+    asyncio.run(PeopleUpkeep(propose_each(town.submit), town.store, 2).step(town.now))
     assert served(town).sap("GET", "/people/ann").status_code == 200, "it may still be under way"
-    asyncio.run(served_people(town).go_on(town.now + 60_000_000))
+    asyncio.run(PeopleUpkeep(propose_each(town.submit), town.store, 2).step(town.now + 60_000_000))
     assert served(town).sap("GET", "/people/ann").status_code == 404
     assert town.ask(close_person(note)).reason == "not-found"
     (ended,) = [fact for at in range(2) for fact in town.facts(at) if fact.headers.get("ce_type") == "person.erased.v1"]

@@ -85,7 +85,7 @@ def test_guarantee_7_a_year_of_a_person_is_in_no_file_after_one_command(run: Run
 
 def test_a_person_is_listed_shown_copied_and_held(run: Run, year: Path, tmp_path: Path) -> None:
     """By name; the copy as JSON and as a page; what is held is not erased until it is released."""
-    assert f"{NAME}: 48 memories, 48 messages, 1 spaces, 2 sessions" in run("people", "list", *ACME).out
+    assert f"{NAME}: 48 memories, 48 messages, 1 space, 2 sessions" in run("people", "list", *ACME).out
     shown = run("people", "show", NAME, *ACME).out
     assert "clerk: 12 memories, 12 messages" in shown
     copy = tmp_path / "copy.json"
@@ -116,7 +116,7 @@ def test_what_a_hold_on_somebody_else_keeps_is_told(run: Run, data: Path, tmp_pa
     (tmp_path / "key").write_text("11" * 32)
     proof = ("--receipt", str(tmp_path / "receipt"), "--key", str(tmp_path / "key"))
     erased = run("people", "erase", NAME, *ACME, *proof)
-    assert (erased.code, "nothing yet" in erased.out, "under a legal hold" in erased.err) == (1, True, True)
+    assert (erased.code, "nothing" in erased.out, "the legal hold of" in erased.err) == (1, True, True)
     assert not (tmp_path / "receipt").exists()
 
 

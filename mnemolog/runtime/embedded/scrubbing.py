@@ -1,0 +1,106 @@
+"""Remove the last traces of erased facts from a folder now, instead of waiting for the background work.
+
+A running server leaves the costly steps for later: rewriting the database, and the vector engine's log. A program or a
+command may never run again, so it does them before it ends. If nothing was erased since, they cost one query each.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from mnemolog.domain.values.errors import MnemologError, Unavailable
+from mnemolog.domain.values.streams import kind_of, own_id
+from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.process.full_disk import DISK_ERRORS
+from mnemolog.workers.log import sqlite_scrub
+from mnemolog.workers.log.sqlite import SqliteLog
+
+LONG = 2.0
+"""Seconds of waiting that are worth a message."""
+_PATIENCE = 5.0
+"""Seconds to wait for a reader of the write-ahead log, or for whoever is just closing the index."""
+_PAUSE = 0.02
+PurgeOpenIndex = Callable[[Sequence[str]], Awaitable[bool]]
+"""Removes memories from the folder's index if this process has it open; returns whether it has."""
+
+
+def announce_wait(folder: Folder, what: str) -> None:
+    """Say why a program or a command does not end yet."""
+    sys.stderr.write(f"mnemolog: {what} in {folder.path}; if this is interrupted, the next opening goes on with it\n")
+
+
+@contextmanager
+def report_failure(folder: Folder) -> Iterator[None]:
+    """Say on stderr that erased data remains, instead of raising: the folder must be closed nevertheless."""
+    try:
+        yield
+    except (*DISK_ERRORS, MnemologError) as error:
+        sys.stderr.write(f"mnemolog: erased data may stay in the files of {folder.path} for now: {error}\n")
+
+
+def is_dirty(folder: Folder) -> bool:
+    """Tell whether facts were erased since the database or the vectors were last scrubbed."""
+    with closing(folder.connection()) as database:
+        places = (sqlite_scrub.DATABASE, sqlite_scrub.VECTORS)
+        return any(sqlite_scrub.list_unscrubbed(database, place, 1) for place in places)
+
+
+def is_quick(folder: Folder) -> bool:
+    """Tell whether the database can be rewritten without a long pause of writes."""
+    return sqlite_scrub.takes(folder.database) <= LONG
+
+
+async def scrub_database(folder: Folder, log: SqliteLog) -> None:
+    """Rewrite the database if facts were erased. State and views must be up to date. Raises Unavailable."""
+    with closing(folder.connection()) as database:
+        if not sqlite_scrub.list_unscrubbed(database, sqlite_scrub.DATABASE, 1):
+            return
+    if not is_quick(folder):
+        announce_wait(folder, f"overwriting erased data takes about {sqlite_scrub.takes(folder.database):.0f} s")
+    done = await log.rewrite()
+    deadline = time.monotonic() + _PATIENCE
+    while not done:
+        if time.monotonic() > deadline:
+            message = "another connection is reading the database"
+            raise Unavailable(message)
+        await asyncio.sleep(_PAUSE)
+        done = await log.cut_off()
+
+
+async def scrub_vectors(folder: Folder, end: int, purge_open: PurgeOpenIndex | None = None) -> None:
+    """Remove the memories erased below a fact offset from all indexes, without a model. Raises Unavailable."""
+    with closing(folder.connection()) as database:
+        streams = {key.rpartition("@")[0] for key in sqlite_scrub.list_unscrubbed(database, sqlite_scrub.VECTORS)}
+        if gone := sorted(own_id(stream) for stream in streams if kind_of(stream) == "memory"):
+            from mnemolog.projections.edge_index.migration import left_beside
+
+            await _purge_index(folder.vectors, gone, purge_open)
+            for path in left_beside(folder.vectors):
+                await _purge_index(path, gone, None)
+        if streams:
+            sqlite_scrub.write_mark(database, sqlite_scrub.VECTORS, end)
+
+
+async def _purge_index(path: Path, gone: Sequence[str], purge_open: PurgeOpenIndex | None) -> None:
+    from mnemolog.projections.edge_index.folder import identity_in
+    from mnemolog.projections.edge_index.index import EdgeVectors
+
+    deadline = time.monotonic() + _PATIENCE
+    while (identity := identity_in(path)) and not (purge_open and await purge_open(gone)):
+        try:
+            index = EdgeVectors.open(path, model=identity.model, dimension=identity.dimension)
+        except Unavailable:
+            if time.monotonic() > deadline:
+                raise
+            await asyncio.sleep(_PAUSE)
+            continue
+        try:
+            await index.purge(gone)
+        finally:
+            await index.close()
+        return

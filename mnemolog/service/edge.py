@@ -1,0 +1,72 @@
+"""The edge of an erasure: the end of each partition of the command log when it was asked for.
+
+Whatever was acknowledged before lies before the edge, also if no sequencer has seen it yet. Once the views have passed
+the edge, they show all that the erasure must take.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+
+from mnemolog.domain.aggregates.person import ClosePerson, PersonNote, Things
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.values.ids import make_id
+from mnemolog.domain.values.records import START, Position
+from mnemolog.service.bus import CommandBus
+from mnemolog.service.context import Context
+from mnemolog.service.errors import ServiceError
+
+CommandEnds = Callable[[], Awaitable[Sequence[int]]]
+"""Returns, for each partition, the offset after all commands that have been acknowledged. Raises Unavailable."""
+PAUSES: Sequence[float] = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.3)
+"""Seconds between looks at views that are behind, as they always are a little under load."""
+
+
+class Edges:
+    """Compares edges with the views."""
+
+    def __init__(self, bus: CommandBus, store: Store, partitions: int) -> None:
+        self._bus, self._store, self._partitions = bus, store, partitions
+
+    async def take(self, command_ends: CommandEnds) -> list[int]:
+        """Return the present edge, as packed positions."""
+        pairs = zip(await command_ends(), await self._read_positions(), strict=True)
+        return [Position(reached.epoch, end).packed for end, reached in pairs]
+
+    async def find_lagging(self, edge: Sequence[int]) -> list[int]:
+        """Return the partitions whose views have not passed an edge."""
+        reached = await self._read_positions()
+        return [partition for partition, at in enumerate(reached) if at.packed < edge[partition % len(edge)]]
+
+    async def wait_briefly(self, edge: Sequence[int]) -> list[int]:
+        """Give the views a second to pass an edge; return the partitions that have not."""
+        for pause in PAUSES:
+            if not await self.find_lagging(edge):
+                return []
+            await asyncio.sleep(pause)
+        return await self.find_lagging(edge)
+
+    async def wait(self, ctx: Context, edge: Sequence[int]) -> list[int]:
+        """Give the views as long as a write may take to pass an edge; return the partitions that have not."""
+        with suppress(ServiceError):  # the edge may have been passed nevertheless
+            await self.probe(ctx, await self.find_lagging(edge))
+        return await self.wait_briefly(edge)
+
+    async def probe(self, ctx: Context, slots: Iterable[int]) -> None:
+        """Send slots a command that changes nothing, and wait for the answers. Raises ServiceError.
+
+        That moves a sequencer past the marker of a publisher's transaction. On a folder that nobody has open, it makes
+        an operator's command do what a killed program has left.
+        """
+        notes = [PersonNote(id=make_id(0, slot, b"", 0)) for slot in slots]
+        await self._bus.send_many(Context(ctx.principal), [ClosePerson(target=one, parts=(Things(),)) for one in notes])
+
+    async def read_position(self, slot: int) -> Position:
+        """Return how far the views of a slot are."""
+        checkpoint = await self._store.reached(slot % self._partitions)
+        return START if checkpoint is None else checkpoint.position
+
+    async def _read_positions(self) -> list[Position]:
+        return [await self.read_position(partition) for partition in range(self._partitions)]

@@ -1,0 +1,226 @@
+"""Use cases that erase a thing, an agent's data about a person, or a tenant; and their previews.
+
+A person's credential can erase this person's data, a program's anybody's, an eraser's the whole tenant.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Literal
+
+from pydantic import ConfigDict, Field
+
+from mnemolog.domain.aggregates.memory import Owner
+from mnemolog.domain.aggregates.person import Extent
+from mnemolog.domain.erasure.owner import EraseOwner
+from mnemolog.domain.erasure.ranges import Erase, ThingTarget
+from mnemolog.domain.ports.queries import Filter
+from mnemolog.domain.ports.usage import Usage, UsageScope, UsageWanted
+from mnemolog.domain.values.ids import slot_in
+from mnemolog.domain.values.schema import Id, Name
+from mnemolog.domain.values.streams import own_id
+from mnemolog.domain.values.times import to_text
+from mnemolog.projections.person_records import Records, before_edge
+from mnemolog.service.context import Context
+from mnemolog.service.errors import invalid_argument
+from mnemolog.service.holds import name_holders
+from mnemolog.service.models import RequestModel, ResultModel, Timestamp
+from mnemolog.service.ownership import delete_owned, normalize_id, require_owner
+from mnemolog.service.people_models import ErasureCounts
+from mnemolog.service.use_case import UseCases, use_case
+
+_PLURALS = {"memory": "memories", "message": "messages", "session": "sessions", "space": "spaces"}
+_AT_ONCE = 20
+_POLL = 0.05
+_PROBE_EVERY = 20
+_NOBODY = "(the whole tenant)"
+
+
+class ErasureRequest(RequestModel):
+    """What to erase: a thing by its id, all data of an agent and invoker, or all of the tenant."""
+
+    kind: Literal["memory", "message", "session", "space", "owner", "tenant"]
+    id: Id | None = None
+    agent: Name | None = None
+    invoker: Name | None = None
+
+
+class ErasurePreview(ResultModel):
+    """What an erasure would take. Only the counts that apply to its kind are present."""
+
+    model_config = ConfigDict(json_schema_serialization_defaults_required=False)
+    kind: str
+    as_of: Timestamp = Field(serialization_alias="asOf")
+    memories: int = 0
+    messages: int = 0
+    sessions: int = 0
+    spaces: int = 0
+    usage_logs: int = Field(default=0, serialization_alias="usageLogs")
+
+
+class Erasure(ResultModel):
+    """An erasure. Only that of a tenant has more than `kind` and `id`.
+
+    If it is not `done`, `reason` says why. After "time" or "lag", send it again. After "hold", only what is `left`
+    remains, which the legal holds of `held` keep: send it again when they are released.
+    """
+
+    model_config = ConfigDict(json_schema_serialization_defaults_required=False)
+    kind: str
+    id: str
+    owners: int = 0
+    spaces: int = 0
+    hidden_before: int = Field(default=0, serialization_alias="hiddenBefore")
+    usage_logs: int = Field(default=0, serialization_alias="usageLogs")
+    done: bool = True
+    reason: Literal["time", "lag", "hold"] | None = None
+    left: ErasureCounts | None = None
+    held: list[str] = Field(default_factory=list)
+
+
+class Erasures(UseCases):
+    """Erasures other than that of a person."""
+
+    @use_case("person", "program", "eraser")
+    async def preview(self, ctx: Context, request: ErasureRequest) -> ErasurePreview:
+        """Count what an erasure would take now."""
+        _check_request(ctx, request)
+        queries, tenant, counts = self.ports.queries, ctx.tenant, dict[str, int]()
+        match request.kind:
+            case "owner" | "tenant":
+                rows = Filter(request.agent, request.invoker, retired=None)
+                reads = UsageWanted(tenant, request.agent, request.invoker)
+                counts["memories"] = await queries.count_memories(tenant, rows)
+                counts["messages"] = await queries.count_messages(tenant, rows)
+                counts["spaces"] = await queries.count_spaces(tenant) if request.kind == "tenant" else 0
+                counts["usage_logs"] = await self.ports.use_usage_log(lambda usage: usage.count(reads))
+            case kind:
+                await require_owner(self.ports, ctx, kind, request.id or "")
+                counts[_PLURALS[kind]] = int(await queries.live(tenant, kind, request.id or ""))
+        stream, found = request.id and f"{request.kind}/{request.id}", sum(counts.values())
+        self.ports.record_usage(ctx, "count", found, agent=request.agent, invoker=request.invoker, stream=stream)
+        return ErasurePreview(kind=request.kind, as_of=to_text(self.ports.clock()), **counts)
+
+    @use_case("person", "program", "eraser")
+    async def erase(self, ctx: Context, request: ErasureRequest, *, seconds: float = math.inf) -> Erasure:
+        """Hide data at once; the eraser then removes it. For a tenant, stop after about `seconds`."""
+        _check_request(ctx, request)
+        match request.kind:
+            case "tenant":
+                return await self._erase_tenant(ctx, time.monotonic() + seconds)
+            case "owner":
+                await self.ports.command_ends()  # what waits in the inbox must come first
+                owner = Owner(agent=request.agent or "", invoker=request.invoker or "")
+                accepted = await self.ports.bus.send(ctx, EraseOwner(target=owner), "owner")
+                return Erasure(kind="owner", id=own_id(accepted.facts[0].stream))
+            case kind:
+                identifier = normalize_id(request.id or "", kind)
+                command = Erase(target=ThingTarget(kind=kind, id=identifier))
+                await delete_owned(self.ports, ctx, kind, identifier, command)
+                return Erasure(kind=kind, id=identifier)
+
+    async def follow_eraser(self, ctx: Context) -> AsyncIterator[int]:
+        """Yield how many of the things that are being erased now still have facts, until none has."""
+        finder = self.ports.people.finder
+        waiting = await finder.find_erasing(ctx.tenant)
+        looks = itertools.count(1)
+        while waiting:
+            yield len(waiting)
+            if next(looks) % _PROBE_EVERY == 0:  # or this would wait for ever if nobody erases
+                await self.ports.people.edges.probe(ctx, [slot_in(min(waiting.values()))])
+            await asyncio.sleep(_POLL)
+            waiting = {key: one for key, one in waiting.items() if await finder.read_row(one, key)}
+
+    async def _erase_tenant(self, ctx: Context, deadline: float) -> Erasure:
+        people, counts = self.ports.people, Counter(owners=0, spaces=0, hidden_before=0)
+
+        def report(**more: object) -> Erasure:
+            fields = {"kind": "tenant", "id": ctx.tenant, "done": "reason" not in more, **counts, **more}
+            return Erasure.model_validate(fields)
+
+        extent = await self._find_tenant_edge(ctx)
+        if await people.edges.wait_briefly(extent.edge) and await people.edges.wait(ctx, extent.edge):
+            return report(reason="lag")
+        await people.holds.extend(ctx.tenant)
+        held, left = await people.holds.find_records(ctx.tenant), Records()
+        deleted = await people.finder.find_deleted(ctx.tenant)
+        counts["hidden_before"] = len(await people.finder.find_erasing(ctx.tenant))
+        worked = False
+        async for part in people.finder.find_tenant(ctx.tenant, before_edge(extent), _AT_ONCE):
+            left.merge(_take_held(part, held))
+            if part and time.monotonic() > deadline and worked:
+                return report(reason="time")
+            worked = worked or bool(part)
+            left.merge(await people.hide(ctx, part))
+            gone = (part.spaces - left.spaces) | (part.sessions.keys() - left.sessions.keys())
+            counts["owners"] += len(part.owners.keys() - left.owners.keys())
+            counts["spaces"] += len((gone & part.spaces) - deleted)
+            counts["hidden_before"] += len(gone & deleted)
+        if self.ports.recorder is not None:
+            await asyncio.to_thread(self.ports.recorder.anonymize, ctx.tenant, held)
+        counts["usage_logs"] = await self.ports.use_usage_log(partial(_anonymize_usage, ctx.tenant, list(held)))
+        if not left:
+            return report()
+        names = [user for user in name_holders(held, left) if ctx.principal.sees(user)]
+        return report(reason="hold", left=left.count(), held=names)
+
+    async def _find_tenant_edge(self, ctx: Context) -> Extent:
+        """Return the present edge, or that of the first call with this idempotency key, which a note keeps."""
+        people = self.ports.people
+        if ctx.idempotency_key is None:
+            return Extent(edge=await people.edges.take(self.ports.command_ends))
+        command = self.ports.bus.make_id(ctx)
+        first = await people.finder.find_request(ctx.tenant, command)
+        if first is None:
+            extent = Extent(edge=await people.edges.take(self.ports.command_ends), request=command, tenant=True)
+            first = await people.begin(ctx, _NOBODY, extent, None)
+        return first[1]
+
+
+def _check_request(ctx: Context, request: ErasureRequest) -> None:
+    """Raise ServiceError if it is not clear what to erase, or if the caller may not erase it."""
+    given = (request.id is not None, request.agent is not None, request.invoker is not None)
+    needed, field, detail = {
+        "tenant": ((False, False, False), "kind", "all of the tenant has neither an id nor an agentID or invokerID"),
+        "owner": ((False, True, True), "agentID", "an owner is an agentID and an invokerID, and has no id"),
+    }.get(request.kind, ((True, False, False), "id", "what is not an owner is named by its id alone"))
+    if given != needed:
+        raise invalid_argument(detail, field)
+    if request.kind == "tenant":
+        ctx.principal.require_right("eraser")
+    else:
+        ctx.principal.require_right("person", "program")
+        ctx.principal.resolve_user(request.invoker)
+
+
+def _take_held(part: Records, held: dict[str, Records]) -> Records:
+    """Remove from a part what holds keep, and return that. No command is sent only to be refused."""
+    kept = Records()
+    kept.owners = {owner: part.owners.pop(owner) for owner in list(part.owners) if owner[1] in held}
+    for records in held.values():
+        kept.sessions |= {one: part.sessions.pop(one) for one in records.sessions.keys() & part.sessions.keys()}
+        kept.spaces |= part.spaces & {*records.spaces, *records.sessions.values()}
+    part.spaces -= kept.spaces
+    return kept
+
+
+async def _anonymize_usage(tenant: str, held: Sequence[str], usage: Usage) -> int:
+    """Keep who read how much, but not of whom or what was searched; return how many records had that.
+
+    So whoever may erase a tenant cannot erase the traces of reading it.
+    """
+    records = await usage.records(UsageWanted(tenant))
+    named = {one.key for one in records if (any(one.scope) or one.queries) and one.scope.invoker not in held}
+    if named:
+        await usage.remove(UsageWanted(tenant))
+        await usage.write(
+            [replace(one, scope=UsageScope(), queries=()) if one.key in named else one for one in records]
+        )
+    return len(named)

@@ -1,0 +1,75 @@
+"""Legal holds. One is recorded in each slot with data of the person, because each slot decides by itself."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+from mnemolog.domain.aggregates.person import ClosePerson, HoldOf, HoldPerson, PersonIn, PersonNote, Things
+from mnemolog.domain.idempotency import WORKERS
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.values.ids import slot_of
+from mnemolog.projections.people import Note, StorePeople
+from mnemolog.projections.person_records import RecordFinder, Records
+from mnemolog.service.bus import CommandBus
+from mnemolog.service.context import Context, Principal
+
+ACTOR = f"{WORKERS}retention"
+
+
+class Holds:
+    """Places, extends and ends holds. Only what is missing is sent, so a repeat needs no idempotency key."""
+
+    def __init__(self, bus: CommandBus, store: Store, partitions: int) -> None:
+        self._bus = bus
+        self._people, self._finder = StorePeople(store, partitions), RecordFinder(store, partitions)
+
+    async def find(self, tenant: str | None = None, user: str | None = None) -> Sequence[Note]:
+        """Return the holds of all tenants, of one, or of a person."""
+        return [note for note in await self._people.notes(tenant, user) if note.what == "hold"]
+
+    async def find_records(self, tenant: str) -> dict[str, Records]:
+        """Return the data of each person under a hold."""
+        users = sorted({note.user for note in await self.find(tenant)})
+        return {user: await self._finder.find_person(tenant, user) for user in users}
+
+    async def place(self, ctx: Context, user: str, reason: str | None) -> None:
+        """Hold all that is stored about a person now."""
+        records = await self._finder.find_person(ctx.tenant, user)
+        slots: dict[int, set[str]] = {slot: set() for slot in (slot_of(ctx.tenant), *records.find_slots(ctx.tenant))}
+        for agent, _ in records.owners:
+            slots[slot_of(ctx.tenant, agent, user)].add(agent)
+        known: dict[int, set[str]] = defaultdict(set)
+        for note in await self.find(ctx.tenant, user):
+            known[note.slot].update(note.agents)
+        missing = [
+            HoldPerson(target=PersonIn(user=user, slot=slot), parts=(HoldOf(reason=reason, agents=sorted(agents)),))
+            for slot, agents in slots.items()
+            if slot not in known or not agents <= known[slot]
+        ]
+        await self._bus.send_steps(ctx, missing)
+
+    async def release(self, ctx: Context, user: str) -> bool:
+        """End a person's hold; return whether there was one."""
+        notes = await self.find(ctx.tenant, user)
+        await self._bus.send_steps(ctx, [ClosePerson(target=PersonNote(id=n.id), parts=(Things(),)) for n in notes])
+        return bool(notes)
+
+    async def extend(self, tenant: str | None = None) -> None:
+        """Hold what has been stored about people since their holds were placed."""
+        reasons = {(note.tenant, note.user): note.reason for note in await self.find(tenant)}
+        for (whose, user), reason in reasons.items():
+            await self.place(Context(Principal(whose, ACTOR)), user, reason)
+
+
+def name_holders(held: dict[str, Records], left: Records) -> list[str]:
+    """Return the people whose holds keep these records."""
+    users = {user for _, user in left.owners}
+    sessions = {*left.sessions, *(event.session for event in left.events)}
+    return [
+        user
+        for user, records in held.items()
+        if user in users
+        or records.sessions.keys() & sessions
+        or left.spaces & {*records.spaces, *records.sessions.values()}
+    ]

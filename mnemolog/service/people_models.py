@@ -1,0 +1,162 @@
+"""Requests and results of the use cases about people."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+from pydantic import ConfigDict, Field
+
+from mnemolog.domain.values.schema import NAME_LIMIT
+from mnemolog.service.models import RequestModel, ResultModel, Timestamp
+
+Similar = Annotated[list[str], Field(description="other users whose names contain this one; they are not included")]
+
+
+class PeopleQuery(RequestModel):
+    """A page of people."""
+
+    after: Annotated[str | None, Field(description="the `next` of the previous page")] = None
+    limit: Annotated[int, Field(ge=1, le=1_000, description="how many at most")] = 100
+    prefix: Annotated[str | None, Field(max_length=NAME_LIMIT, description="only names that begin so")] = None
+
+
+class PersonRef(RequestModel):
+    """A person."""
+
+    user: str
+
+
+class NewHold(PersonRef):
+    """A legal hold. Auditors can read its reason, such as a case number."""
+
+    model_config = ConfigDict(extra="ignore")  # a hold must not fail for a remark beside it
+    reason: Annotated[str, Field(max_length=1_000)] | None = None
+
+
+class PersonSummary(ResultModel):
+    """How much is stored about a person."""
+
+    user: str
+    memories: int
+    messages: int
+    spaces: int
+    sessions: int
+
+
+class PeoplePage(ResultModel, title="People"):
+    """A page of people, by name."""
+
+    items: list[PersonSummary]
+    next: str | None = None
+
+
+class LegalHold(ResultModel):
+    """Why and since when a person's data cannot be deleted."""
+
+    reason: str | None
+    created: Timestamp
+
+
+class PersonAgent(ResultModel):
+    """How much an agent has stored about a person."""
+
+    agent: str
+    memories: int
+    messages: int
+
+
+class PersonSpace(ResultModel):
+    """A memory space of a person."""
+
+    id: str
+    description: str | None
+    created: Timestamp
+
+
+class PersonSession(ResultModel):
+    """A session in the space of `owner`. `own`: the person is a participant. `said` counts the person's events."""
+
+    id: str
+    space: str
+    owner: str
+    own: bool
+    said: int
+    sequences: list[int]
+    created: Timestamp
+
+
+class PersonCredential(ResultModel):
+    """A valid credential of a person."""
+
+    kind: str
+    id: str
+    created: Timestamp
+
+
+class Person(ResultModel):
+    """An overview of what is stored about a person."""
+
+    user: str
+    hold: LegalHold | None
+    agents: list[PersonAgent]
+    spaces: list[PersonSpace]
+    sessions: list[PersonSession]
+    credentials: list[PersonCredential]
+
+
+class Held(ResultModel):
+    """A person under a hold. Callers who may see the person also get the other fields of `Person`."""
+
+    model_config = ConfigDict(extra="allow")
+    user: str
+    hold: LegalHold
+
+
+class PersonCopy(ResultModel):
+    """Everything that can be read about a person; with `hold`, if there is one."""
+
+    model_config = ConfigDict(extra="allow")
+    user: str
+    memories: list[dict[str, Any]]
+    messages: list[dict[str, Any]]
+    spaces: list[dict[str, Any]]
+    sessions: list[dict[str, Any]]
+    credentials: list[dict[str, Any]]
+    searches: list[dict[str, Any]]
+    similar: Similar
+
+
+class ErasureCounts(ResultModel):
+    """Agents with data of a person, memory spaces, sessions outside these, events in others' sessions, credentials."""
+
+    agents: int = 0
+    spaces: int = 0
+    sessions: int = 0
+    events: int = 0
+    credentials: int = 0
+
+
+class PersonPreview(ResultModel):
+    """What the erasure of a person concerns. The legal holds of the people in `held` would keep some or all of it."""
+
+    user: str
+    found: ErasureCounts
+    memories: int
+    messages: int
+    held: list[str]
+    similar: Similar
+
+
+class PersonErased(ResultModel):
+    """What an erasure has hidden. If it is not `done`, the legal holds of `held` keep what is `left` until they end.
+
+    `/audit/erasures/{id}` tells when the bytes are gone.
+    """
+
+    id: str
+    erased: ErasureCounts
+    done: bool
+    left: ErasureCounts
+    held: list[str]
+    similar: Similar
+    compared: Annotated[bool, Field(description="whether all names were compared for `similar`, as a preview does")]

@@ -1,0 +1,179 @@
+"""Carry out the erasure of a person, whose data lies in many slots.
+
+1. A note in the log records the request with its edge (see `edge`). Whoever finds an open note can go on with it.
+2. Once the views have passed the edge, all that lies before it is hidden; the eraser then removes the facts.
+3. Each command names ids, or the ordinal at which it stops. So a late or repeated one never takes newer data.
+4. Closing the note erases the person's name. While a legal hold keeps something, the note stays open.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal, TypeVar
+
+from mnemolog.domain.aggregates.access import RevokeToken, TokenTarget
+from mnemolog.domain.aggregates.maintenance import Hide, HideTarget
+from mnemolog.domain.aggregates.memory import Owner
+from mnemolog.domain.aggregates.person import THINGS, ClosePerson, ErasePerson, Extent, PersonNote, PersonTarget, Things
+from mnemolog.domain.aggregates.session import entry
+from mnemolog.domain.erasure.owner import Bound, EraseOwner
+from mnemolog.domain.erasure.ranges import Erase, EraseRange, EraseTarget, ThingTarget
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.values.ids import slot_of
+from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
+from mnemolog.domain.values.schema import Command, sent
+from mnemolog.domain.values.streams import own_id
+from mnemolog.projections.people import Note, StorePeople
+from mnemolog.projections.person_records import EventRef, RecordFinder, Records, before_edge
+from mnemolog.service.bus import CommandBus
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.edge import Edges
+from mnemolog.service.errors import Failure, ServiceError, refused
+from mnemolog.service.holds import ACTOR, Holds, name_holders
+
+_Key = TypeVar("_Key")
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """How much of each kind an erasure has hidden, and what legal holds keep."""
+
+    counts: Mapping[Any, int]
+    left: Records = field(default_factory=Records)
+
+
+class ErasablePeople:
+    """The erasures of people in a deployment."""
+
+    def __init__(self, bus: CommandBus, store: Store, partitions: int = 1) -> None:
+        self.views, self.finder = StorePeople(store, partitions), RecordFinder(store, partitions)
+        self.edges, self.holds = Edges(bus, store, partitions), Holds(bus, store, partitions)
+        self._bus = bus
+        self._blocked: dict[str, frozenset[str]] = {}
+        """The erasures that holds have stopped, with the holds of that time."""
+
+    async def begin(self, ctx: Context, user: str, extent: Extent, records: Records | None) -> tuple[str, Extent]:
+        """Record an erasure; return its id and extent. `records` is None if the views have not passed the edge."""
+        things = []
+        if records is not None:
+            found = {"slots": sorted(records.find_slots(ctx.tenant)), "counts": records.count()}
+            extent, things = Extent(**sent(extent) | found), _shorten(records.list_things(ctx.tenant))
+        command = ErasePerson(target=PersonTarget(user=user), parts=(Things(things=things, extent=extent),))
+        envelope = self._bus.make_envelope(ctx, extent.request or self._bus.make_id(ctx), command)
+        (result,) = await self._bus.send_envelopes(ctx, [envelope])
+        if extent.request and (first := await self.finder.find_request(ctx.tenant, extent.request)):
+            return first  # another attempt of the same call may have been faster
+        if isinstance(result, Rejected):
+            raise refused(result)
+        return own_id(result.facts[0].stream), extent
+
+    async def finish(self, ctx: Context, user: str, identifier: str, extent: Extent) -> Progress:
+        """Carry out a recorded erasure, unless it has ended. Raises ServiceError if the views stay behind its edge."""
+        if lagging := await self.edges.wait(ctx, extent.edge):
+            detail = (
+                f"erasure {identifier} is recorded, but nothing is hidden until partition {lagging[0]} has caught up;"
+                " it then goes on by itself. Repeat the call with the same Idempotency-Key to learn the result"
+            )
+            raise ServiceError(Failure.LATE, detail)
+        for note in await self.views.notes(ctx.tenant, user):
+            if note.id == identifier:
+                return await self._hidden(ctx, note)
+        home = slot_of(ctx.tenant)
+        ctx.positions[home] = await self.edges.read_position(home)
+        ended = await self.finder.find_request(ctx.tenant, extent.request) if extent.request else None
+        return Progress((ended[1] if ended else extent).counts)
+
+    async def resume(self, tenant: str | None = None, *, before: int | None = None) -> None:
+        """Go on with open erasures. Those recorded since `before` (µs) are left to the calls that work on them."""
+        notes = await self.views.notes(tenant)
+        holds = frozenset(note.id for note in notes if note.what == "hold")
+        self._blocked = {note: then for note, then in self._blocked.items() if then == holds}
+        for note in notes:
+            if note.what == "hold" or note.id in self._blocked or (before is not None and note.created >= before):
+                continue
+            if note.extent and await self.edges.find_lagging(note.extent["edge"]):
+                continue
+            if (await self._hidden(Context(Principal(note.tenant, note.actor or ACTOR)), note)).left:
+                self._blocked[note.id] = holds
+
+    async def explain_delay(self, note: Note) -> Literal["lag", "hold"] | None:
+        """Return what an open erasure waits for; None if it is at work, or about to be resumed."""
+        if note.extent and await self.edges.find_lagging(note.extent["edge"]):
+            return "lag"
+        held = await self.holds.find_records(note.tenant)
+        return "hold" if held and name_holders(held, await self._find_records(note)) else None
+
+    async def hide(self, ctx: Context, records: Records) -> Records:
+        """Hide records, so that the eraser removes them; return those that legal holds keep."""
+        left = Records()
+        owners = await self._send(ctx, {owner: _erase_owner(*owner, below) for owner, below in records.owners.items()})
+        left.owners = {owner: records.owners[owner] for owner in owners}
+        left.spaces = set(await self._send(ctx, {one: _erase("space", one) for one in sorted(records.spaces)}))
+        gone = records.spaces - left.spaces
+        sessions = {one: _erase("session", one) for one, space in records.sessions.items() if space not in gone}
+        left.sessions = {one: records.sessions[one] for one in await self._send(ctx, sessions)}
+        left.events = await self._send(ctx, {one: Hide(target=HideTarget(**_target(one))) for one in records.events})
+        events = sorted(set(records.events).difference(left.events))
+        while events:  # more than once only for an event with hundreds of versions
+            await self._send(ctx, {one: EraseRange(target=EraseTarget(**_target(one))) for one in events})
+            events = await self.finder.find_unfinished(ctx.tenant, events)
+        await self._send(ctx, {one: RevokeToken(target=TokenTarget(token=one)) for one in records.tokens})
+        return left
+
+    async def _hidden(self, ctx: Context, note: Note) -> Progress:
+        """Hide what is left of a note's data, and close the note if that was all."""
+        extent = Extent.model_validate(note.extent) if note.extent else None
+        records = await self._find_records(note)
+        if records.spaces or records.sessions or records.events:
+            await self.holds.extend(ctx.tenant)
+        counts = Counter(records.count()) | Counter(extent.counts if extent else ())
+        if left := await self.hide(ctx, records):
+            return Progress(counts - Counter(left.count()), left)
+        listed: dict[str, Any] = {"things": _shorten(dict.fromkeys([*note.things, *records.list_things(ctx.tenant)]))}
+        if extent:
+            listed["extent"] = extent.model_dump(exclude_defaults=True) | {"counts": dict(counts)}
+        await self._send(ctx, {note.id: ClosePerson(target=PersonNote(id=note.id), parts=(Things(**listed),))})
+        return Progress(counts)
+
+    async def _find_records(self, note: Note) -> Records:
+        if note.what == "tenant":
+            return Records()
+        if note.extent is None:  # a note from an earlier version, or from a publisher, has only its time
+            return await self.finder.find_person(note.tenant, note.user, lambda _, row: row["created"] <= note.created)
+        return await self.finder.find_person(note.tenant, note.user, before_edge(Extent.model_validate(note.extent)))
+
+    async def _send(self, ctx: Context, commands: Mapping[_Key, Command]) -> list[_Key]:
+        """Send commands; return the keys of those that holds forbid. What is not found has gone already."""
+        held = []
+        for key, result in zip(commands, await self._bus.send_steps(ctx, list(commands.values())), strict=True):
+            if isinstance(result, Rejected) and result.reason is Reason.HELD:
+                held.append(key)
+            elif isinstance(result, Rejected) and result.reason is not Reason.NOT_FOUND:
+                raise refused(result)
+        return held
+
+
+def _shorten(things: Iterable[str]) -> list[str]:
+    """Return as many as fit into a fact. A receipt finds the others by their slots."""
+    listed, room = list[str](), FACT_VALUE_LIMIT * 3 // 4
+    for thing in things:
+        room -= len(ascii(thing)) + 1
+        if room < 0 or len(listed) == THINGS:
+            break
+        listed.append(thing)
+    return listed
+
+
+def _erase_owner(agent: str, user: str, below: int) -> EraseOwner:
+    return EraseOwner(target=Owner(agent=agent, invoker=user), parts=(Bound(below=below),))
+
+
+def _erase(kind: Literal["space", "session"], identifier: str) -> Erase:
+    return Erase(target=ThingTarget(kind=kind, id=identifier))
+
+
+def _target(event: EventRef) -> dict[str, Any]:
+    return {"kind": "session", "id": event.session, "entry": entry(event.sequence)}

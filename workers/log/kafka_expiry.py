@@ -1,0 +1,57 @@
+"""Ask which records a topic still has, and delete old ones before its retention does."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from aiokafka import TopicPartition
+from aiokafka.admin import RecordsToDelete
+from aiokafka.errors import KafkaError
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+
+
+async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -> list[range]:
+    """Return the offsets that each partition has, committed or not; with `until` (µs), those written by then.
+
+    Raises Unavailable.
+    """
+    partitions = [TopicPartition(cluster.topic(topic), number) for number in range(cluster.partitions)]
+    consumer = cluster.consumer(isolation="read_uncommitted")
+    try:
+        await cluster.started(consumer)
+        starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+        if until is not None:
+            later = await consumer.offsets_for_times(dict.fromkeys(partitions, until // 1_000 + 1))
+            ends |= {at: first.offset for at, first in later.items() if first is not None}
+    except KafkaError as error:
+        message = f"{cluster.topic(topic)} cannot be asked for its offsets: {error!r}"
+        raise Unavailable(message) from error
+    finally:
+        await let_go(consumer.stop)
+    return [range(starts[at], ends[at]) for at in partitions]
+
+
+async def delete_old(cluster: Cluster, topic: str, until: int, done: Mapping[int, int]) -> None:
+    """Delete the records written by a time (µs), but in each partition only below the offset `done`.
+
+    Raises Unavailable.
+    """
+    old = await fetch_ranges(cluster, topic, until)
+    below = [min(offsets.stop, done.get(number, 0)) for number, offsets in enumerate(old)]
+    wanted = {
+        TopicPartition(cluster.topic(topic), number): RecordsToDelete(offset)
+        for number, offset in enumerate(below)
+        if offset > old[number].start
+    }
+    if wanted:
+        admin = cluster.admin()
+        try:
+            await admin.start()
+            await admin.delete_records(wanted)
+        except KafkaError as error:
+            message = f"old records of {cluster.topic(topic)} cannot be deleted: {error!r}"
+            raise Unavailable(message) from error
+        finally:
+            await let_go(admin.close)
