@@ -9,6 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from mnemolog.domain.ports.storage import Embedder
+from mnemolog.domain.values.errors import Unavailable
 
 _T = TypeVar("_T")
 
@@ -59,3 +60,15 @@ def run_steps(steps: Generator[None, None, _T]) -> _T:
             next(steps)
         except StopIteration as ended:
             return cast("_T", ended.value)
+
+
+def advance(steps: Steps) -> Sequence[Encoding] | Exception | None:
+    """Work until the next pause. Return the encodings, the model's error, or None at a pause."""
+    try:
+        return next(steps)
+    except StopIteration as ended:
+        return cast("Sequence[Encoding]", ended.value)
+    except Unavailable:  # says nothing about these texts, so they must not be skipped
+        raise
+    except Exception as error:  # noqa: BLE001 -- no error of a model may stop the other texts
+        return error

@@ -4,7 +4,7 @@
    member, whatever has changed before it.
 2. One more sorted set, the directory, has the names of all indexes. A name may contain callers' texts, so it goes with
    the last row of its index.
-3. `Drop` deletes the row and its members in the indexes. The files of Redis contain the row until they are rewritten,
+3. `Drop` deletes the row, its attachments and its places. The files of Redis contain the row until they are rewritten,
    which `files.py` takes care of.
 """
 
@@ -65,6 +65,10 @@ class Names:
         """Return the key of an index."""
         return f"{self.prefix}i:{name}"
 
+    def attachments(self, key: str) -> str:
+        """Return the key of the hash with a row's attachments."""
+        return f"{self.prefix}a:{key}"
+
     def offsets(self, name: str) -> str:
         """Return the key of a list of fact offsets."""
         return f"{self.prefix}o:{name}"
@@ -111,7 +115,7 @@ class Plan:
         dropped, written = list[str](), list[str | bytes]()
         for key, row in self._rows.items():
             if row.fields is None:
-                dropped.append(prefix + key)
+                dropped += (prefix + key, names.attachments(key))
             else:
                 written += (prefix + key, pack_row(key, row.fields, row.places))
         yield from _split(("UNLINK",), dropped)

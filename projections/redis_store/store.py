@@ -28,7 +28,7 @@ from mnemolog.projections.redis_store.client import Client, Link, Moved, Wire
 from mnemolog.projections.redis_store.fitness import Fitness
 from mnemolog.projections.redis_store.packing import pack_member, pack_name, stem_of, unpack_fields, unpack_member
 from mnemolog.projections.redis_store.plan import Names, Plan
-from mnemolog.projections.redis_store.scripts import COUNT, NAMES, OFFSETS, PAGE, ROWS
+from mnemolog.projections.redis_store.scripts import ATTACH, ATTACHMENTS, COUNT, NAMES, OFFSETS, PAGE, ROWS
 from mnemolog.projections.redis_store.versions import Following, parse_checkpoint, text_of
 from mnemolog.projections.stores.matching import fits, trace
 
@@ -132,6 +132,18 @@ class RedisStore:
         async with self._wire.link(names.checkpoint) as link:
             await redis_discard.discard(link, names)
 
+    async def attach(self, partition: int, attachments: Sequence[tuple[str, str, bytes]]) -> None:
+        """Keep bytes with the rows that exist."""
+
+        async def ask(names: Names) -> Any:
+            keys = [one for key, _, _ in attachments for one in (names.row(key), names.attachments(key))]
+            values: list[str | bytes] = [text_of(redis_discard.DISCARDED)]
+            for _, name, value in attachments:
+                values += (name, value)
+            return await self._wire.run(ATTACH, [names.checkpoint, *keys], *values)
+
+        await self._read(partition, ask)
+
     # ---- reads -------------------------------------------------------------------------------------------------------
 
     async def reached(self, partition: int) -> Checkpoint | None:
@@ -212,6 +224,14 @@ class RedisStore:
 
         _, (found,) = await self._read(partition, ask)
         return [int(offset) for offset in found]
+
+    async def attachments(self, partition: int, name: str, keys: Sequence[str]) -> Sequence[bytes | None]:
+        """Return the attachment with this name of each row, or None."""
+
+        async def ask(names: Names) -> Any:
+            return await self._wire.run(ATTACHMENTS, [names.checkpoint, *map(names.attachments, keys)], name)
+
+        return (await self._read(partition, ask))[1]
 
     async def close(self) -> None:
         """Close every connection."""

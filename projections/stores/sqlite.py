@@ -37,6 +37,7 @@ CREATE TABLE IF NOT EXISTS view_places ("index" INTEGER, score INTEGER, "row" IN
     PRIMARY KEY ("index", score, "row")) WITHOUT ROWID;
 CREATE UNIQUE INDEX IF NOT EXISTS view_places_row ON view_places ("row", family);
 CREATE TABLE IF NOT EXISTS view_offsets (list INTEGER, "offset" INTEGER, PRIMARY KEY (list, "offset")) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS view_attachments ("row" INTEGER, name TEXT, value BLOB, PRIMARY KEY ("row", name));
 CREATE TABLE IF NOT EXISTS view_meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID;
 """
 _DISTRUSTED = "distrusted"
@@ -56,6 +57,9 @@ class SqliteStore:
         self._db = connect()
         self._db.executescript(_SCHEMA)
         self._readers = threading.local()
+        self._attaching = threading.Lock()
+        self.on_attached: Callable[[int], None] = lambda _: None
+        """Called with the number of attachments in a commit, as nobody else knows that the file has grown."""
         self._opened: list[sqlite3.Connection] = []
         self.damage: sqlite3.DatabaseError | None = None
         """The error if a reader found the file damaged. The process must end then, as the log is in the same file."""
@@ -100,6 +104,23 @@ class SqliteStore:
         """Delete all views and the checkpoint."""
         del partition
         self.clear()
+
+    async def attach(self, partition: int, attachments: Sequence[tuple[str, str, bytes]]) -> None:
+        """Keep bytes with the rows that exist. Raises Unavailable."""
+        del partition
+        sql = "INSERT OR REPLACE INTO view_attachments SELECT id, ?, ? FROM view_rows WHERE key = ?"
+
+        def write(database: sqlite3.Connection) -> None:
+            try:
+                with self._attaching, database:
+                    database.execute("BEGIN IMMEDIATE")
+                    database.executemany(sql, [(name, value, key) for key, name, value in attachments])
+            except sqlite3.OperationalError as error:
+                message = f"the views cannot be written ({error})"
+                raise Unavailable(message) from error
+
+        await self._answer(write, at_once=False)
+        self.on_attached(len(attachments))
 
     # ---- reads -------------------------------------------------------------------------------------------------------
 
@@ -233,6 +254,13 @@ class SqliteStore:
         values = (list_number(name), start, below, limit)
         return self._read(lambda database: sorted(offset for (offset,) in database.execute(sql, values)))
 
+    async def attachments(self, partition: int, name: str, keys: Sequence[str]) -> Sequence[bytes | None]:
+        """Return the attachment with this name of each row, or None."""
+        del partition
+        sql = 'SELECT key, value FROM view_rows CROSS JOIN view_attachments ON "row" = id AND name = ? WHERE key IN'
+        found = await self._answer(lambda db: dict(each(db, sql, keys, name)), at_once=len(keys) <= _FEW_NAMES)
+        return [found.get(key) for key in keys]
+
     def renew(self) -> None:
         """Delete the views if they were found to differ from the log. For the sequencing process, before it begins."""
         if self._meta(_DISTRUSTED) is not None:
@@ -243,7 +271,7 @@ class SqliteStore:
         if self._fresh:
             self._fresh.forget()
         self._db.execute("BEGIN IMMEDIATE")
-        for table in ("rows", "indexes", "places", "offsets", "meta"):
+        for table in ("rows", "indexes", "places", "offsets", "attachments", "meta"):
             self._db.execute(f"DROP TABLE view_{table}")  # another version may have other columns
         for statement in _SCHEMA.split(";"):  # `executescript` would commit
             self._db.execute(statement)
@@ -252,8 +280,9 @@ class SqliteStore:
 
     async def close(self) -> None:
         """Close every connection."""
-        for connection in [*self._opened, self._db]:
-            connection.close()
+        with self._attaching:
+            for connection in [*self._opened, self._db]:
+                connection.close()
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 

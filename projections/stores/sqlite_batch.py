@@ -41,14 +41,16 @@ class _Touched:
     places: dict[str, _Place] = field(default_factory=dict)
 
 
-def each(database: sqlite3.Connection, sql: str, values: Iterable[object]) -> Iterator[tuple[Any, ...]]:
-    """Yield what a statement that ends in `IN` finds for values, asked for in lots of few sizes."""
+def each(
+    database: sqlite3.Connection, sql: str, values: Iterable[object], *others: object
+) -> Iterator[tuple[Any, ...]]:
+    """Yield what a statement that ends in `IN` finds for values, asked for in lots of few sizes, after `others`."""
     left = list(values)
     while left:
         size = next((size for size in _AT_ONCE if size >= len(left)), _AT_ONCE[-1])
         some, left = left[:size], left[size:]
         some += [None] * (size - len(some))
-        yield from database.execute(f"{sql} ({', '.join('?' * size)})", some)
+        yield from database.execute(f"{sql} ({', '.join('?' * size)})", [*others, *some])
 
 
 class AlteredRow(Exception):
@@ -189,6 +191,7 @@ class Batch:
                     grown[index] = grown.get(index, 0) + 1
         self._many('DELETE FROM view_places WHERE "row" = ? AND family = ?', left)
         self._many('DELETE FROM view_places WHERE "row" = ?', bare)
+        self._many('DELETE FROM view_attachments WHERE "row" = ?', gone)
         self._many("DELETE FROM view_rows WHERE id = ?", gone)
         self._many("UPDATE view_rows SET fields = ?, checksum = ? WHERE id = ?", changed)
         self._many("INSERT INTO view_rows (id, key, fields, checksum) VALUES (?, ?, ?, ?)", fresh)

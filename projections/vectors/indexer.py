@@ -21,7 +21,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Executor
-from typing import NamedTuple, TypeVar, cast
+from typing import NamedTuple, TypeVar
 
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryErased, MemoryUpdated
 from mnemolog.domain.codec import decode_fact
@@ -39,7 +39,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import own_id
-from mnemolog.projections.embedding.encoding import Encoding, Steps, encode_in_steps
+from mnemolog.projections.embedding.encoding import Encoding, Steps, advance, encode_in_steps
 from mnemolog.projections.views import keys as names
 
 _log = logging.getLogger(__name__)
@@ -296,20 +296,8 @@ class Indexer:
     async def _worked(self, steps: Steps) -> Sequence[Encoding] | Exception | None:
         """Embed until the next pause, in a worker thread if there is one."""
         if self._room.threads is None:
-            return _next(steps)
-        return await asyncio.get_running_loop().run_in_executor(self._room.threads, _next, steps)
-
-
-def _next(steps: Steps) -> Sequence[Encoding] | Exception | None:
-    """Return the vectors, the model's error, or None at a pause."""
-    try:
-        return next(steps)
-    except StopIteration as ended:
-        return cast("Sequence[Encoding]", ended.value)
-    except Unavailable:  # says nothing about these texts, so they must not be skipped
-        raise
-    except Exception as error:  # noqa: BLE001 -- no error of a model may stop the partition
-        return error
+            return advance(steps)
+        return await asyncio.get_running_loop().run_in_executor(self._room.threads, advance, steps)
 
 
 def _within(items: Sequence[_Sized], most: int, size: Callable[[_Sized], int]) -> list[_Sized]:

@@ -2,32 +2,24 @@
 
 1. An owner's memories are read on the first search. Each later search checks whether any has changed, and reads only
    those. If one was removed, all are read again: nothing of it stays in memory.
-2. Every few seconds, each owner in memory is checked. One that has changed without being searched again is dropped, so
-   that erased texts do not stay longer (guarantee 7).
-3. The total size is limited; the owner that was searched longest ago is dropped first. The last one stays, whatever its
-   size.
+2. An owner that has changed without being searched again is dropped from the cache.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from typing import NamedTuple
 
 import numpy as np
 
 from mnemolog.domain.ports.storage import Row, Scope, Store
 from mnemolog.domain.values.conditions import Condition
-from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.owner_cache import OwnerCache
 from mnemolog.projections.views import keys
 from mnemolog.projections.words.metadata import Meeting, Metadata
 from mnemolog.projections.words.scoring import Scores, Texts
 
-_LOOK = 5.0
-_IDLE_LOOKS = 60
-"""Checks after which an owner is dropped if there was no search since."""
 _MOST_BYTES = 64 << 20
 _FIRST, _FEW = 8, 500
 """How many changed memories are looked for at first, and at most: with more, all texts are read again."""
@@ -44,16 +36,27 @@ class TextVersion(NamedTuple):
     version: int
 
 
-class Worded(NamedTuple):
+class WordMatches(NamedTuple):
     """An owner's texts, the score of each for a query, and whether it meets a condition, if any.
 
     `names` and `places` may grow later: only texts with a score were searched. Replaced texts are still in `names`.
+    `identical` are the positions of the texts that equal the query.
     """
 
     names: Sequence[TextVersion]
     places: Mapping[str, int]
     scores: Scores
+    texts: Texts
     meeting: Meeting | None = None
+    identical: Sequence[int] = ()
+
+    @classmethod
+    def in_rows(cls, rows: Sequence[Row], query: str, where: Condition | None) -> WordMatches:
+        """Match a query with memories that are in no view."""
+        owner = _Memories()
+        owner.texts.add([row["content"] for row in rows])
+        owner.register({}, rows)
+        return owner.match(query, where)
 
     def place(self, name: tuple[str, int]) -> int | None:
         """Return the position of a text, or None."""
@@ -71,8 +74,35 @@ class _State(NamedTuple):
 _UNREAD = _State(-1, -1)
 
 
+class _Memories:
+    """The terms and metadata of some memories, by position."""
+
+    def __init__(self) -> None:
+        self.names: list[TextVersion] = []
+        self.places: dict[str, int] = {}
+        self.texts = Texts()
+        self.metadata = Metadata([])
+        self._hashes = np.zeros(0, np.int64)
+
+    def register(self, metadata: Mapping[int, str | None], added: Sequence[Row]) -> None:
+        """Replace the metadata of some memories, and list those whose texts were added."""
+        self.metadata.change(metadata, [row.get("metadata") for row in added])
+        self._hashes = np.append(self._hashes, np.array([hash(row["content"]) for row in added], np.int64))
+        for row in added:
+            self.places[row["id"]] = len(self.names)
+            self.names.append(TextVersion(row["id"], row["text_version"]))
+
+    def match(self, query: str, where: Condition | None) -> WordMatches:
+        """Return the score of each text for a query, and which meet a condition."""
+        meeting = None if where is None else self.metadata.meeting(where)
+        identical = np.flatnonzero((self._hashes == hash(query)) & (True if meeting is None else meeting))
+        return WordMatches(self.names, self.places, self.texts.scores(query), self.texts, meeting, identical.tolist())
+
+
 class _Owner:
-    """The terms of one owner's texts."""
+    """Keeps one owner's memories up to date."""
+
+    busy = False
 
     def __init__(self, store: Store, partition: int, scope: Scope) -> None:
         self._store = store
@@ -80,48 +110,41 @@ class _Owner:
         self._index = keys.index("changed", *scope)
         self._turn = asyncio.Lock()
         self._state = _UNREAD
-        self.names: list[TextVersion] = []
-        self.places: dict[str, int] = {}
-        self.texts = Texts()
-        self.metadata = Metadata([])
-        self.idle = 0
+        self._memories = _Memories()
 
-    async def current(self) -> bool:
+    async def is_valid(self) -> bool:
         """Return whether nothing has changed since the texts were read."""
         newest = await self._store.page(self._partition, self._index, limit=1, newest_first=True)
         count = await self._store.count(self._partition, self._index)
         return self._state == _State(newest[0][0] if newest else -1, count)
 
-    async def search(self, query: str, where: Condition | None) -> Worded:
+    async def search(self, query: str, where: Condition | None) -> WordMatches:
         """Read what has changed, and return the score of each text for a query, and which meet the condition."""
         async with self._turn:
-            if not await self.current():
+            if not await self.is_valid():
                 await self._read()
-            names, places, texts, metadata = self.names, self.places, self.texts, self.metadata
-        return Worded(names, places, texts.scores(query), None if where is None else metadata.meeting(where))
+            return self._memories.match(query, where)
 
     async def _read(self) -> None:
         """Read what has changed. If a memory was removed, if it is too much, or if most are replaced, read all."""
         more = await self._store.count(self._partition, self._index) - self._state.many
-        worn = len(self.names) > 2 * len(self.places) + _FEW
+        memories = self._memories
+        worn = len(memories.names) > 2 * len(memories.places) + _FEW
         fresh = None if self._state == _UNREAD or more < 0 or worn else await self._fresh(more)
         self._state = _UNREAD  # if this search is cancelled, the next one reads all
-        if fresh is None or sum(row["id"] not in self.places for _, _, row in fresh) != more:
-            self.names, self.places, self.texts, self.metadata = [], {}, Texts(), Metadata([])
+        if fresh is None or sum(row["id"] not in memories.places for _, _, row in fresh) != more:
+            memories = self._memories = _Memories()
             fresh = await self._store.page(self._partition, self._index)
-        known = {at: row for _, _, row in fresh if (at := self.places.get(row["id"])) is not None}
-        same = {at: row for at, row in known.items() if self.names[at].version == row["text_version"]}
-        added = [row for _, _, row in fresh if self.places.get(row["id"]) not in same]
+        known = {at: row for _, _, row in fresh if (at := memories.places.get(row["id"])) is not None}
+        same = {at: row for at, row in known.items() if memories.names[at].version == row["text_version"]}
+        added = [row for _, _, row in fresh if memories.places.get(row["id"]) not in same]
         if added:
-            await asyncio.to_thread(self.texts.add, [row["content"] for row in added])
+            await asyncio.to_thread(memories.texts.add, [row["content"] for row in added])
         for place in known.keys() - same.keys():
-            self.texts.drop(place)
+            memories.texts.drop(place)
         replaced = {at: same[at].get("metadata") if at in same else None for at in known}
-        self.metadata.change(replaced, [row.get("metadata") for row in added])
-        for row in added:
-            self.places[row["id"]] = len(self.names)
-            self.names.append(TextVersion(row["id"], row["text_version"]))
-        self._state = _State(fresh[-1][0] if fresh else -1, len(self.places))
+        memories.register(replaced, added)
+        self._state = _State(fresh[-1][0] if fresh else -1, len(memories.places))
 
     async def _fresh(self, more: int) -> Sequence[Entry] | None:
         """Return what has changed since the last read, oldest first; None if it is too much."""
@@ -137,7 +160,11 @@ class _Owner:
     @property
     def size(self) -> int:
         """The number of bytes in memory, about."""
-        return self.texts.size + self.metadata.size
+        memories = self._memories
+        return memories.texts.size + memories.metadata.size
+
+    def close(self) -> None:
+        """Do nothing: no work is under way between searches."""
 
 
 class Words:
@@ -146,36 +173,9 @@ class Words:
     def __init__(self, store: Store) -> None:
         """`store` has the views with the texts."""
         self._store = store
-        self._owners: OrderedDict[Scope, _Owner] = OrderedDict()
-        self._looking: asyncio.Task[None] | None = None
+        self._owners = OwnerCache[_Owner](_MOST_BYTES)
 
-    async def search(self, partition: int, scope: Scope, query: str, where: Condition | None = None) -> Worded:
+    async def search(self, partition: int, scope: Scope, query: str, where: Condition | None = None) -> WordMatches:
         """Return the score of each text of a scope for a query, and which meet a condition."""
-        owner = self._owners.get(scope)
-        if owner is None:
-            owner = self._owners[scope] = _Owner(self._store, partition, scope)
-        self._owners.move_to_end(scope)
-        owner.idle = 0
-        found = await owner.search(query, where)
-        while len(self._owners) > 1 and sum(one.size for one in self._owners.values()) > _MOST_BYTES:
-            self._owners.popitem(last=False)
-        if self._looking is None or self._looking.done():
-            self._looking = asyncio.create_task(self._look(), name="mnemolog-words")
-        return found
-
-    async def _look(self) -> None:
-        """Drop owners that have changed or are no longer searched, until none is left."""
-        while self._owners:
-            await asyncio.sleep(_LOOK)
-            for scope, owner in list(self._owners.items()):
-                owner.idle += 1
-                current = False
-                with suppress(Unavailable):
-                    current = owner.idle <= _IDLE_LOOKS and await owner.current()
-                if not current and owner.idle and self._owners.get(scope) is owner:
-                    del self._owners[scope]
-
-
-def nothing() -> Worded:
-    """Return an empty result, for a search by meaning alone."""
-    return Worded([], {}, np.zeros(0))
+        with self._owners.use(scope, lambda: _Owner(self._store, partition, scope)) as owner:
+            return await owner.search(query, where)

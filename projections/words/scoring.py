@@ -10,17 +10,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
+from mnemolog.projections.recall.weights import WEIGHTS
+from mnemolog.projections.words.stop_words import is_stop_word
 from mnemolog.projections.words.terms import TEXT_BITS, Codes, terms
 
 Scores = NDArray[np.float64]
 
-_SATURATION, _BY_LENGTH = 1.2, 0.25
-"""BM25's k1 and b. Rarity counts squared: questions have many words that say little (`bench/relevance`)."""
+_STEP = 1_000_000
+"""Characters that are split into terms at once, which takes a hundred times as many bytes."""
 _MANY, _FREQUENT = 1_000, 8
 """From so many texts on, a term of more than one in 8 also gets a row of its weight in each text: rows add faster."""
 _SMALLER = 8
@@ -41,8 +43,10 @@ class _Terms(NamedTuple):
     many: int
 
     @classmethod
-    def of(cls, texts: Sequence[str]) -> Self:
+    def of(cls, texts: Sequence[str]) -> _Terms:
         """Return the terms of these texts."""
+        if len(texts) > 1 and sum(map(len, texts)) > _STEP:
+            return cls.of(texts[: len(texts) // 2]).followed(cls.of(texts[len(texts) // 2 :]))
         codes, often = np.unique(terms(texts), return_counts=True)
         return cls(codes, np.minimum(often, _MOST_OFTEN).astype(np.uint16), len(texts))
 
@@ -68,8 +72,8 @@ class _Part:
         self._often = often
         self.many = many
         lengths = np.bincount(self._places, often, many)
-        penalty = _SATURATION * (1 - _BY_LENGTH + _BY_LENGTH * lengths / usual)
-        weights = often * (_SATURATION + 1) / (often + penalty[self._places])
+        penalty = WEIGHTS.bm25_k1 * (1 - WEIGHTS.bm25_b + WEIGHTS.bm25_b * lengths / usual)
+        weights = often * (WEIGHTS.bm25_k1 + 1) / (often + penalty[self._places])
         self._weights = (np.rint(weights * _OF_WEIGHTS) / _OF_WEIGHTS).astype(np.float32)
         self._rows: dict[int, NDArray[np.float32]] = {}
         for term in np.flatnonzero(self._having * _FREQUENT > many) if many >= _MANY else ():
@@ -157,14 +161,27 @@ class Texts:
 
     def scores(self, query: str) -> Scores:
         """Return a score in 0..1 for each text: how much of the query it contains, with rare terms counting more."""
-        asked = np.unique(terms([query], asked=True) >> TEXT_BITS)
+        subject = " ".join(word for word in query.split() if not is_stop_word(word))
+        codes = np.sort(terms([subject, query], asked=True))
+        asked, first = np.unique(codes >> TEXT_BITS, return_index=True)
         found = [part.having(asked) for part in self._parts]
         having = sum((many for _, many in found), np.zeros(len(asked), np.int64))
-        rarity = np.log1p((self._many - having + 0.5) / (having + 0.5)) ** 2
+        rarity = self._idf(having) ** WEIGHTS.rarity_power * np.where(codes[first] & _PLACE, WEIGHTS.stop_word, 1)
         rarity = np.rint(rarity / (rarity.sum() or 1.0) * _OF_RARITY) / _OF_RARITY
         scores = [part.scores(at, many, rarity) for part, (at, many) in zip(self._parts, found, strict=True)]
-        whole: Scores = np.minimum(np.concatenate([np.zeros(0), *scores]), 1.0)
-        return whole
+        whole: Scores = np.concatenate([np.zeros(0), *scores])
+        return whole / whole.max(initial=1.0)
+
+    def rarity(self, words: Sequence[str]) -> Scores:
+        """Return how rare each word is among these texts (IDF)."""
+        codes = terms(words, asked=True)
+        having = sum((part.having(codes >> TEXT_BITS)[1] for part in self._parts), np.zeros(len(codes), np.int64))
+        fewest = np.full(len(words), self._many)
+        np.minimum.at(fewest, codes & _PLACE, having)
+        return self._idf(fewest)
+
+    def _idf(self, having: NDArray[Any]) -> Scores:
+        return np.log1p((self._many - having + 0.5) / (having + 0.5))
 
 
 def _usual(length: int, many: int) -> float:

@@ -648,3 +648,21 @@ async def test_a_dropped_row_is_in_no_file_once_the_write_ahead_log_is_folded_in
     assert b"kept" in held
     assert [text for text in (b"f-secret", b"k-secret", b"i-secret") if text in held] == []
     await store.close()
+
+
+@story
+async def test_an_attachment_lives_as_long_as_its_row(store: Store) -> None:
+    await store.apply(0, 0, [Put("a", {"n": 1}), Put("b", {"n": 2})], at(1))
+    await store.attach(0, [("a", "v", b"old"), ("b", "v", b"\0\xff"), ("b", "t", b"other"), ("c", "v", b"early")])
+    await store.attach(0, [("a", "v", b"new")])
+    await store.attach(0, [])
+    assert await store.attachments(0, "v", ["c", "b", "a"]) == [None, b"\0\xff", b"new"]
+    await store.apply(0, 1, [Drop("b"), Put("a", {"n": 3})], at(2))
+    await store.attach(0, [("b", "v", b"late")])
+    await store.apply(0, 2, [Put("b", {"n": 4}), Put("c", {"n": 5})], at(3))
+    assert await store.attachments(0, "v", ["a", "b", "c"]) == [b"new", None, None]
+    assert await store.attachments(0, "t", ["b"]) == [None]
+    assert await store.rows(0, ["a"]) == [{"n": 3}]
+    await store.discard(0)
+    await store.apply(0, 0, [Put("a", {"n": 1})], at(3))
+    assert await store.attachments(0, "v", ["a"]) == [None]

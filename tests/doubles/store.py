@@ -20,6 +20,7 @@ class MemoryStore:
         self.all_rows: dict[int, dict[str, dict[str, Any]]] = {}
         self.all_places: dict[int, dict[tuple[str, str], tuple[str, int]]] = {}
         self._lists: dict[int, dict[str, set[int]]] = {}
+        self.all_attachments: dict[int, dict[str, dict[str, bytes]]] = {}
         self._checkpoints: dict[int, Checkpoint] = {}
 
     async def apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
@@ -37,6 +38,9 @@ class MemoryStore:
                 self._lists.setdefault(partition, {}).setdefault(op.key, set()).update(op.offsets)
             else:
                 _one(rows, places, op)
+        for op in ops:
+            if isinstance(op, Drop):
+                self.all_attachments.get(partition, {}).pop(op.key, None)
         self._checkpoints[partition] = checkpoint
         return "applied"
 
@@ -46,7 +50,7 @@ class MemoryStore:
 
     async def discard(self, partition: int) -> None:
         """Delete a partition's views and checkpoint."""
-        for held in (self.all_rows, self.all_places, self._lists, self._checkpoints):
+        for held in (self.all_rows, self.all_attachments, self.all_places, self._lists, self._checkpoints):
             held.pop(partition, None)
 
     async def reached(self, partition: int) -> Checkpoint | None:
@@ -96,6 +100,14 @@ class MemoryStore:
         """Return the first or `last` offsets of a list that are in a range, in rising order."""
         found = sorted(offset for offset in self._lists.get(partition, {}).get(name, ()) if start <= offset < below)
         return found[-limit:] if last else found[:limit]
+
+    async def attach(self, partition: int, attachments: Sequence[tuple[str, str, bytes]]) -> None:
+        for key, name, value in attachments:
+            if key in self.all_rows.get(partition, {}):
+                self.all_attachments.setdefault(partition, {}).setdefault(key, {})[name] = value
+
+    async def attachments(self, partition: int, name: str, keys: Sequence[str]) -> Sequence[bytes | None]:
+        return [self.all_attachments.get(partition, {}).get(key, {}).get(name) for key in keys]
 
     async def close(self) -> None:
         """Do nothing."""

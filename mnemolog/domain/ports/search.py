@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, Protocol
 
-from mnemolog.domain.ports.queries import MemoryRow
+from mnemolog.domain.ports.queries import MemoryRow, MessageRow
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.conditions import Condition
 
@@ -64,6 +64,46 @@ class SearchAnswer(NamedTuple):
     waiting: int = 0
 
 
+class PastMemory(NamedTuple):
+    """A memory as it was, and its vector unless only words are searched."""
+
+    memory: MemoryRow
+    vector: Sequence[float] | None
+
+
+@dataclass(frozen=True, slots=True)
+class MessageQuestion:
+    """A search among one owner's messages, said at or after `since` and before `until` (µs).
+
+    `ongoing` is a conversation whose `skip_last` messages are left out. With `neighbours`, the messages around a hit
+    follow it closely, even if nothing in them matches.
+    """
+
+    text: str
+    limit: int = 10
+    conversation: str | None = None
+    since: int | None = None
+    until: int | None = None
+    prefer_user: bool = True
+    ongoing: str | None = None
+    skip_last: int = 0
+    neighbours: bool = False
+
+
+class RankedMessage(NamedTuple):
+    """A result. Its score is in standard deviations of the owner's messages, about."""
+
+    message: MessageRow
+    score: float
+
+
+class MessageAnswer(NamedTuple):
+    """Results, best first. `waiting`: how many messages could be found only by words."""
+
+    hits: Sequence[RankedMessage]
+    waiting: int = 0
+
+
 class Search(Protocol):
     """Search within exactly one scope."""
 
@@ -81,6 +121,18 @@ class Search(Protocol):
         Waits a short time for the index, then answers with what is indexed. Raises `Unavailable` if the memories cannot
         be read, and for a strict question also if not all of them can be searched by meaning in time.
         """
+        ...
+
+    async def find_among(self, memories: Sequence[PastMemory], question: SearchQuestion) -> SearchAnswer:
+        """Return what `find` would if an owner had these memories."""
+        ...
+
+    async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
+        """Return the messages that match a question best, and begin to embed those that have no vector."""
+        ...
+
+    async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
+        """Return the best memories and the best messages, from one run of the model."""
         ...
 
     def behind(self) -> str:

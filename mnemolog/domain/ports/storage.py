@@ -7,9 +7,9 @@ for a network. A local adapter may block, and then runs on its own thread.
 from __future__ import annotations
 
 import re
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Literal, NamedTuple, Protocol
 
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.domain.values.records import CommandRecord, FactRecord, Position, Transaction
@@ -148,6 +148,18 @@ class Store(Protocol):
         """Return the first or `last` offsets of a list that are in a range, in rising order."""
         ...
 
+    async def attach(self, partition: int, attachments: Sequence[tuple[str, str, bytes]]) -> None:
+        """Keep bytes that were computed from rows, each as (key of the row, name, bytes). Any reader may do this.
+
+        Those of rows that do not exist are ignored, and `Drop` deletes a row's attachments with it: they never outlive
+        it. They are a cache, which is empty after a rebuild.
+        """
+        ...
+
+    async def attachments(self, partition: int, name: str, keys: Sequence[str]) -> Sequence[bytes | None]:
+        """Return the attachment with this name of each row, or None."""
+        ...
+
 
 class Scope(NamedTuple):
     """Whose memories a search may see. It is required, and always matches exactly."""
@@ -262,19 +274,3 @@ class Embedder(Protocol):
         normalised.
         """
         ...
-
-
-@runtime_checkable
-class GradualEmbedder(Protocol):
-    """An embedder that can pause between the windows of a long text, so that other texts can be embedded."""
-
-    def gradually(self, texts: Sequence[str]) -> Generator[None, None, Sequence[Sequence[float]]]:
-        """Do the same as `embed`, with a pause after each fraction of a second. The caller may stop at a pause."""
-        ...
-
-
-def gradually(embedder: Embedder, texts: Sequence[str]) -> Generator[None, None, Sequence[Sequence[float]]]:
-    """Embed with pauses if the embedder supports them."""
-    if isinstance(embedder, GradualEmbedder):
-        return (yield from embedder.gradually(texts))
-    return embedder.embed(texts)

@@ -11,7 +11,15 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 from mnemolog.domain.codec import trace_of
-from mnemolog.domain.ports.search import FoundMemory, Search, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.search import (
+    FoundMemory,
+    MessageAnswer,
+    MessageQuestion,
+    PastMemory,
+    Search,
+    SearchAnswer,
+    SearchQuestion,
+)
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.records import CommandRecord, FactRecord, Transaction
 from mnemolog.domain.values.times import from_text
@@ -134,6 +142,20 @@ class WatchedSearch:
         """Answer a question, and measure the time."""
         with self._timed():
             return await self._search.find(scope, question)
+
+    async def find_among(self, memories: Sequence[PastMemory], question: SearchQuestion) -> SearchAnswer:
+        """Search the past, which is not measured."""
+        return await self._search.find_among(memories, question)
+
+    async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
+        """Search messages, and measure the time."""
+        with self._timed():
+            return await self._search.find_messages(scope, question)
+
+    async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
+        """Search memories and messages, and measure the time."""
+        with self._timed():
+            return await self._search.find_both(scope, question)
 
     def behind(self) -> str:
         """Return why some memories cannot be searched by meaning yet."""

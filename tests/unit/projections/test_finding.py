@@ -108,8 +108,8 @@ def test_each_way_finds_what_it_can_and_both_together_find_both() -> None:
         both = await memories.ask("0 invoice 0815")
         assert [memories.texts[hit.memory["id"]] for hit in both.hits] == [
             "20 invoice for somebody",
-            "80 invoice 0815",
             "10 something alike",
+            "80 invoice 0815",
             "75 nothing of it",
         ]
         assert all(hit.similarity is not None for hit in both.hits)

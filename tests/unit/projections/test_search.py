@@ -69,7 +69,7 @@ class Bench:
 
             key = names.memory(scope.tenant, identifier)
             fields = {"id": identifier, "agent": scope.agent, "invoker": scope.invoker, "text_version": version}
-            ops = [Put(key, fields), Rank(key, "changed", names.index("changed", *scope), n)]
+            ops = [Put(key, fields | {"content": str(angle)}), Rank(key, "changed", names.index("changed", *scope), n)]
         await self.store.apply(0, n, ops, Checkpoint(n + 1, START))
         return identifier
 

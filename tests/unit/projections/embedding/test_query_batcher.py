@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from mnemolog.projections.search import QueryBatcher
+from mnemolog.projections.embedding.query_batcher import QueryBatcher
 
 pytestmark = pytest.mark.unit
 
@@ -34,11 +34,15 @@ class Gate:
         return [[float(text)] for text in texts]
 
 
-async def busy(gathering: QueryBatcher, gate: Gate, *texts: str) -> list[asyncio.Task[Sequence[float]]]:
+async def embed(batcher, text):
+    return (await batcher.encode(text)).vector
+
+
+async def busy(batcher: QueryBatcher, gate: Gate, *texts: str) -> list[asyncio.Task[Sequence[float]]]:
     """Ask for each of these once the one before is being worked at."""
     asked = []
     for text in texts:
-        asked.append(asyncio.create_task(gathering.embed(text)))
+        asked.append(asyncio.create_task(embed(batcher, text)))
         await asyncio.to_thread(gate.entered.acquire, timeout=10)
     return asked
 
@@ -48,7 +52,7 @@ def test_a_query_alone_waits_for_nobody() -> None:
 
     async def run() -> None:
         gate = Gate()
-        assert await QueryBatcher(gate).embed("7") == [7.0]
+        assert await embed(QueryBatcher(gate), "7") == [7.0]
         assert gate.calls == [["7"]]
 
     asyncio.run(run())
@@ -59,9 +63,9 @@ def test_what_comes_meanwhile_goes_together_and_each_gets_its_own() -> None:
 
     async def run() -> None:
         gate = Gate(is_open=False)
-        gathering = QueryBatcher(gate)
-        asked = await busy(gathering, gate, "0", "1")
-        asked += [asyncio.create_task(gathering.embed(str(n))) for n in range(2, 20)]
+        batcher = QueryBatcher(gate)
+        asked = await busy(batcher, gate, "0", "1")
+        asked += [asyncio.create_task(embed(batcher, str(n))) for n in range(2, 20)]
         await asyncio.sleep(0)
         gate.open.set()
         assert await asyncio.gather(*asked) == [[float(n)] for n in range(20)]
@@ -76,15 +80,15 @@ def test_a_query_that_cannot_be_embedded_fails_alone() -> None:
 
     async def run() -> None:
         gate = Gate(is_open=False)
-        gathering = QueryBatcher(gate)
-        asked = await busy(gathering, gate, "1", "2")
-        asked += [asyncio.create_task(gathering.embed(text)) for text in ("3", "no number", "5")]
+        batcher = QueryBatcher(gate)
+        asked = await busy(batcher, gate, "1", "2")
+        asked += [asyncio.create_task(embed(batcher, text)) for text in ("3", "no number", "5")]
         await asyncio.sleep(0)
         gate.open.set()
         answers = await asyncio.gather(*asked, return_exceptions=True)
         assert [answer for answer in answers if not isinstance(answer, ValueError)] == [[1.0], [2.0], [3.0], [5.0]]
         assert isinstance(answers[3], ValueError)
-        assert await gathering.embed("8") == [8.0]
+        assert await embed(batcher, "8") == [8.0]
 
     asyncio.run(run())
 
@@ -94,9 +98,9 @@ def test_who_has_gone_is_not_embedded_for() -> None:
 
     async def run() -> None:
         gate = Gate(is_open=False)
-        gathering = QueryBatcher(gate)
-        asked = await busy(gathering, gate, "0", "1")
-        asked += [asyncio.create_task(gathering.embed(str(n))) for n in range(2, 4)]
+        batcher = QueryBatcher(gate)
+        asked = await busy(batcher, gate, "0", "1")
+        asked += [asyncio.create_task(embed(batcher, str(n))) for n in range(2, 4)]
         await asyncio.sleep(0)
         asked[0].cancel()
         asked[2].cancel()
@@ -104,7 +108,7 @@ def test_who_has_gone_is_not_embedded_for() -> None:
         gate.open.set()
         assert list(await asyncio.gather(asked[1], asked[3])) == [[1.0], [3.0]]
         assert "2" not in [text for call in gate.calls for text in call]
-        assert await gathering.embed("9") == [9.0]
+        assert await embed(batcher, "9") == [9.0]
 
     asyncio.run(run())
 
@@ -114,10 +118,10 @@ def test_a_long_query_goes_alone() -> None:
 
     async def run() -> None:
         gate = Gate(is_open=False)
-        gathering = QueryBatcher(gate)
+        batcher = QueryBatcher(gate)
         long = "5".rjust(1_300)
-        asked = await busy(gathering, gate, "1", "2")
-        asked += [asyncio.create_task(gathering.embed(text)) for text in ("3", long, "4")]
+        asked = await busy(batcher, gate, "1", "2")
+        asked += [asyncio.create_task(embed(batcher, text)) for text in ("3", long, "4")]
         await asyncio.sleep(0)
         gate.open.set()
         await asyncio.gather(*asked)

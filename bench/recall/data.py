@@ -1,0 +1,76 @@
+"""Read LoCoMo (Maharana et al., snap-research/locomo) and BEAM (Tavakoli et al., mohammadtavakoli78/BEAM).
+
+Their authors marked the turns that are the evidence for each question. The data is not part of this repository.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, NamedTuple
+
+_LOCOMO_TUNING = 5
+_UNANSWERABLE = 5
+
+
+class Turn(NamedTuple):
+    """A message of a chat."""
+
+    id: str
+    conversation: str
+    role: str
+    name: str | None
+    text: str
+    created: datetime
+
+
+class Chat(NamedTuple):
+    """All conversations of a person, and questions with the ids of their evidence."""
+
+    turns: list[Turn]
+    questions: list[tuple[str, set[str]]]
+
+
+def read_chats(path: Path, *, tuning: bool) -> Iterator[Chat]:
+    """Yield the half that the ranking was tuned on, or the other: of LoCoMo's file, or of a folder of BEAM's chats."""
+    if path.is_dir():
+        numbers = sorted(int(folder.name) for folder in path.iterdir() if folder.name.isdigit())
+        chats = [_read_beam(path / str(number)) for number in numbers if number % 2 == tuning]
+    else:
+        samples = enumerate(json.loads(path.read_bytes()))
+        chats = [_read_locomo(sample) for number, sample in samples if (number < _LOCOMO_TUNING) == tuning]
+    for turns, questions in chats:
+        known = {turn.id for turn in turns}
+        yield Chat(turns, [(question, evidence & known) for question, evidence in questions if evidence & known])
+
+
+def _read_locomo(sample: Any) -> Chat:
+    turns = []
+    for name, session in sample["conversation"].items():
+        if isinstance(session, list):
+            written = sample["conversation"][f"{name}_date_time"]
+            created = datetime.strptime(written, "%I:%M %p on %d %B, %Y").replace(tzinfo=UTC)
+            for turn in session:
+                text = turn["text"] + (f" [{turn['blip_caption']}]" if turn.get("blip_caption") else "")
+                turns.append(Turn(turn["dia_id"], name, "user", turn["speaker"], text, created))
+    answerable = [one for one in sample["qa"] if one["category"] != _UNANSWERABLE]
+    return Chat(turns, [(one["question"], set(re.findall(r"D\d+:\d+", str(one["evidence"])))) for one in answerable])
+
+
+def _read_beam(folder: Path) -> Chat:
+    turns = []
+    for batch in json.loads((folder / "chat.json").read_bytes()):
+        messages = [message for exchange in batch["turns"] for message in exchange]
+        day = next(message["time_anchor"] for message in messages if message.get("time_anchor"))
+        created = datetime.strptime(day, "%B-%d-%Y").replace(tzinfo=UTC)
+        for message in messages:
+            text = message["content"].partition(" ->-> ")[0]  # the generator's own label
+            turns.append(Turn(str(message["id"]), str(batch["batch_number"]), message["role"], None, text, created))
+    kinds = json.loads((folder / "probing_questions" / "probing_questions.json").read_bytes())
+    questions = [one for kind in kinds.values() for one in kind]
+    return Chat(
+        turns, [(one["question"], set(re.findall(r"\b\d+\b", str(one.get("source_chat_ids"))))) for one in questions]
+    )

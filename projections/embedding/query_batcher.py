@@ -1,0 +1,116 @@
+"""Embed the queries of several searches together: eight short texts take a model little longer than one.
+
+1. Queries that arrive while the model works form the next batch. A query never waits for others to arrive.
+2. Two batches may run at once, so that a long query does not delay all others.
+3. If the model fails on one query, only that one fails.
+4. Everything except the model's work runs on one event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
+
+from mnemolog.domain.ports.storage import Embedder, embedded_part
+from mnemolog.projections.embedding.encoding import Encoding, encode
+
+_AT_ONCE = 2
+_MOST = 32
+_LONG = 1_000
+"""Queries with more characters than this are embedded alone."""
+
+
+class _Waiting(NamedTuple):
+    text: str
+    encoding: asyncio.Future[Encoding]
+
+
+class QueryBatcher:
+    """Embeds queries in batches."""
+
+    def __init__(self, embedder: Embedder) -> None:
+        """`embedder` is called on threads of its own."""
+        self._embedder = embedder
+        self._waiting: deque[_Waiting] = deque()
+        self._busy = 0
+        self._working: set[asyncio.Task[None]] = set()
+        # Own threads, so that queries waiting for the model do not block other reads.
+        self._threads = ThreadPoolExecutor(_AT_ONCE, thread_name_prefix="mnemolog-query")
+
+    async def encode(self, text: str) -> Encoding:
+        """Return the encoding of a query. Raises what the model raises."""
+        mine = _Waiting(embedded_part(text), asyncio.get_running_loop().create_future())
+        self._waiting.append(mine)
+        if self._busy < _AT_ONCE:
+            self._busy += 1
+            task = asyncio.create_task(self._work())
+            self._working.add(task)
+            task.add_done_callback(self._working.discard)
+        return await mine.encoding
+
+    async def _work(self) -> None:
+        """Embed batches until no query waits."""
+        try:
+            while taken := self._next():
+                await self._batch(taken)
+        finally:
+            self._busy -= 1  # no await since the queue was found empty
+
+    async def _batch(self, taken: Sequence[_Waiting]) -> None:
+        """Embed a batch. If that fails, try its queries one by one."""
+        texts = [one.text for one in taken]
+        try:
+            encodings = await asyncio.get_running_loop().run_in_executor(self._threads, encode, self._embedder, texts)
+        except Exception as error:  # noqa: BLE001 -- raised to the caller
+            if len(taken) == 1:
+                _settle(taken[0], error)
+                return
+            for one in taken:
+                await self._batch([one])
+        else:
+            for one, encoding in zip(taken, encodings, strict=True):
+                _settle(one, encoding)
+
+    def _next(self) -> list[_Waiting]:
+        """Return the next batch: the longest waiting queries. A long query is alone; abandoned ones are dropped."""
+        taken: list[_Waiting] = []
+        while self._waiting and len(taken) < _MOST:
+            first = self._waiting[0]
+            if first.encoding.done():  # the caller was cancelled
+                self._waiting.popleft()
+                continue
+            if taken and len(first.text) > _LONG:
+                break
+            taken.append(self._waiting.popleft())
+            if len(first.text) > _LONG:
+                break
+        return taken
+
+
+def _settle(one: _Waiting, result: Encoding | Exception) -> None:
+    """Pass the result to the caller, unless it was cancelled."""
+    if one.encoding.done():
+        return
+    if isinstance(result, Exception):
+        one.encoding.set_exception(result)
+    else:
+        one.encoding.set_result(result)
+
+
+class LazyEncoding:
+    """A query's encoding, made when the first of several searches asks for it."""
+
+    def __init__(self, batcher: QueryBatcher, text: str, seconds: float) -> None:
+        self._batcher, self._text, self._seconds = batcher, text, seconds
+        self._lock = asyncio.Lock()
+        self._encoding: Encoding | None = None
+
+    async def get(self) -> Encoding:
+        """Return the encoding. Raises TimeoutError after `seconds`, and what the model raises."""
+        async with asyncio.timeout(self._seconds), self._lock:
+            if self._encoding is None:
+                self._encoding = await self._batcher.encode(self._text)
+        return self._encoding

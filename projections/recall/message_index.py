@@ -1,0 +1,160 @@
+"""Keep one owner's `MessageTable` up to date with the view, and embed its messages in the background.
+
+1. Nothing happens before the owner's first search. Later ones read only the new messages.
+2. If a message was erased, the table is thrown away and read again; the stored vectors of the others stay.
+3. The newest messages are embedded first. A process that is killed loses one lot; its next search goes on from there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+
+import numpy as np
+
+from mnemolog.domain.ports.storage import Scope, Store
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.projections.recall.message_table import MessageTable
+from mnemolog.projections.recall.message_vectors import STORED_FLOAT, TOKENS, VECTOR, MessageVectors
+from mnemolog.projections.views import keys
+from mnemolog.projections.views.erasures import erased_owners
+
+_log = logging.getLogger(__name__)
+_FEW = 16
+_LOT, _LOT_BYTES = 32, 16_000
+_READ = 1_000
+
+
+class MessageIndex:
+    """The messages of one owner, as an entry of an `OwnerCache`."""
+
+    def __init__(self, store: Store, vectors: MessageVectors, partition: int, scope: Scope) -> None:
+        self._store, self._vectors, self._partition, self._scope = store, vectors, partition, scope
+        self._index = keys.by_owner("messages", *scope)
+        self._lock = asyncio.Lock()
+        self._embedding: asyncio.Task[None] | None = None
+        self._hidden_below = 0
+        self._clear()
+
+    def _clear(self) -> None:
+        self._table = MessageTable()
+        self._last: tuple[int, str] | None = None
+        self._count = 0
+        """How many rows were read, also those that are not searched."""
+        self._loaded = 0
+        """Up to which position stored vectors were looked for."""
+
+    @property
+    def size(self) -> int:
+        """The number of bytes in memory, about."""
+        return self._table.size
+
+    @property
+    def busy(self) -> bool:
+        """Whether messages are being embedded."""
+        return self._embedding is not None and not self._embedding.done()
+
+    async def is_valid(self) -> bool:
+        """Forget what was erased; return whether anything is left to keep."""
+        async with self._lock:
+            return await self._read_new() or self.busy
+
+    def close(self) -> None:
+        """Stop embedding."""
+        if self._embedding is not None:
+            self._embedding.cancel()
+
+    @asynccontextmanager
+    async def open_table(self) -> AsyncIterator[MessageTable]:
+        """Provide the table with all messages that there are now. Meanwhile, nobody else changes it."""
+        async with self._lock:
+            if not await self._read_new():
+                await self._read_new()
+            yield self._table
+
+    async def _read_new(self) -> bool:
+        """Add the new messages to the table. If any of the others is gone, clear it and return False."""
+        store, partition, scope = self._store, self._partition, self._scope
+        hidden_below = (await erased_owners(store, [partition], scope.tenant)).get((scope.agent, scope.invoker), 0)
+        new = await store.page(partition, self._index, after=self._last)
+        # Counted afterwards, so that messages that are added meanwhile cannot look like erased ones.
+        lost = await store.count(partition, self._index) < self._count + len(new)
+        if self._count and (lost or hidden_below > self._hidden_below):
+            self._clear()
+            return False
+        self._hidden_below = hidden_below
+        if new:
+            rows = [row for _, _, row in new if row["ordinal"] >= hidden_below]
+            try:
+                await asyncio.to_thread(self._table.extend, rows)
+            except BaseException:
+                self._clear()  # after a cancellation, the thread goes on changing that table
+                raise
+            self._last, self._count = new[-1][:2], self._count + len(new)
+        return True
+
+    # ---- vectors; a `table` is the open one --------------------------------------------------------------------------
+
+    async def has_vectors(self, table: MessageTable) -> bool:
+        """Return whether the owner seems to have vectors, by a sample. This needs no model."""
+        if table.embedded.any():
+            return True
+        sample = self.make_keys(table, range(len(table) - 1, -1, -max(len(table) // _FEW, 1)))
+        return any(await self._store.attachments(self._partition, VECTOR, sample))
+
+    async def load_vectors(self, table: MessageTable) -> None:
+        """Read the stored vectors of the messages that are new in the table."""
+        while places := range(self._loaded, min(self._loaded + _READ, len(table))):
+            _set_vectors(
+                table, places, await self._vectors.read(self._partition, VECTOR, self.make_keys(table, places))
+            )
+            self._loaded = places.stop
+
+    async def read_tokens(self, table: MessageTable, places: Sequence[int]) -> dict[int, bytes]:
+        """Return the token vectors of those messages that have them."""
+        places = [place for place in places if table.embedded[place]]
+        stored = await self._vectors.read(self._partition, TOKENS, self.make_keys(table, places)) if places else []
+        if stored and all(one is None for one in stored):  # the views were rebuilt, without their attachments
+            table.embedded[:] = False
+        return {place: tokens for place, tokens in zip(places, stored, strict=True) if tokens is not None}
+
+    def start_embedding(self) -> asyncio.Task[None]:
+        """Return the task that embeds until every message has its vectors."""
+        if self._embedding is None or self._embedding.done():
+            self._embedding = asyncio.create_task(self._embed_all(), name="mnemolog-messages")
+        return self._embedding
+
+    async def _embed_all(self) -> None:
+        try:
+            await self._vectors.wait_for_model()
+            while await self._embed_lot():
+                pass
+        except MnemologError as error:
+            _log.warning("messages are not embedded until the next search: %s", error)
+
+    async def _embed_lot(self) -> bool:
+        """Embed the newest messages without a vector; return whether there were any."""
+        async with self.open_table() as table:
+            await self.load_vectors(table)
+            newest = np.flatnonzero(~table.embedded)[::-1][:_LOT]
+            places = newest[: np.searchsorted(np.cumsum(table.length[newest]), _LOT_BYTES) + 1].tolist()
+        if not places:
+            return False
+        rows = self.make_keys(table, places)
+        vectors = await self._vectors.read(self._partition, VECTOR, rows)  # another gateway may have been faster
+        if not any(vectors):
+            vectors = await self._vectors.embed(self._partition, rows)
+        async with self._lock:
+            _set_vectors(table, places, vectors)
+        return True
+
+    def make_keys(self, table: MessageTable, places: Sequence[int]) -> list[str]:
+        """Return the keys of messages' rows."""
+        return [keys.message(self._scope.tenant, table.ids[place]) for place in places]
+
+
+def _set_vectors(table: MessageTable, places: Sequence[int], vectors: Sequence[bytes | None]) -> None:
+    if found := {place: vector for place, vector in zip(places, vectors, strict=True) if vector}:
+        table.set_vectors(list(found), np.frombuffer(b"".join(found.values()), STORED_FLOAT).reshape(len(found), -1))

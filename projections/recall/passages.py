@@ -1,0 +1,42 @@
+"""Find the passage of a long text that fits a query, by its words."""
+
+from __future__ import annotations
+
+import re
+
+from mnemolog.projections.recall.query import keep_ends
+from mnemolog.projections.words.scoring import Texts
+from mnemolog.projections.words.terms import LONGEST
+
+_SENTENCE_END = re.compile("(?<=[.!?] )|(?<=[\n\u3002\uff01\uff1f])")
+_CUT = "…"
+_LONGEST_QUERY = 2_000
+
+
+def find_passage(text: str, query: str, most_bytes: int) -> str:
+    """Return the best sentence with as many around it as fit; the beginning if none matches. Cuts are marked."""
+    room = most_bytes - 2 * len(_CUT.encode())
+    pieces = [piece for sentence in _SENTENCE_END.split(text[:LONGEST]) for piece in _split(sentence, room)]
+    index = Texts()
+    index.add(pieces)
+    start = int(index.scores(keep_ends(query, _LONGEST_QUERY)).argmax())
+    end, sizes = start + 1, [len(piece.encode()) for piece in pieces]
+    room -= sizes[start]
+    while True:
+        before = room
+        if end < len(pieces) and sizes[end] <= room:
+            room, end = room - sizes[end], end + 1
+        if start and sizes[start - 1] <= room:
+            room, start = room - sizes[start - 1], start - 1
+        if room == before:
+            break
+    goes_on = end < len(pieces) or len(text) > LONGEST
+    return _CUT * (start > 0) + "".join(pieces[start:end]).strip() + _CUT * goes_on
+
+
+def _split(sentence: str, most_bytes: int) -> list[str]:
+    """Return a sentence whole, or in pieces that fit, cut between words if it has any."""
+    if len(sentence.encode()) <= most_bytes:
+        return [sentence] if sentence else []
+    characters = most_bytes // 4 - 1
+    return re.findall(rf"(?s).{{1,{characters}}}(?:\s|$)|.{{1,{characters}}}", sentence)

@@ -1,0 +1,42 @@
+"""Prepare a query for one owner's texts: the words that are rare among them decide its meaning."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple, cast
+
+import numpy as np
+from numpy.typing import NDArray
+
+from mnemolog.projections.embedding.batching import normalised
+from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.words.scoring import Texts
+from mnemolog.projections.words.stop_words import is_stop_word
+
+_MOST_TOKENS = 32
+
+
+class WeightedQuery(NamedTuple):
+    """A query's vector, and those of its most telling tokens, each as long as its share of the meaning."""
+
+    vector: Sequence[float]
+    tokens: NDArray[np.float32] | None = None
+
+
+def weigh_query(query: Encoding, texts: Texts) -> WeightedQuery:
+    """Average the query's token vectors by the rarity of their words. Without token vectors, keep its vector."""
+    tokens = query.tokens
+    if tokens is None or not (kept := [at for at, word in enumerate(tokens.words) if not is_stop_word(word)]):
+        return WeightedQuery(query.vector)
+    words, vectors = [tokens.words[at] for at in kept], tokens.vectors[kept]
+    pieces = Counter(words)  # or a word would count more the less the model knows it
+    weights = (texts.rarity(words) / np.sqrt([pieces[word] for word in words])).astype(np.float32)
+    first = np.argsort(-weights, kind="stable")[:_MOST_TOKENS]
+    scales = weights[first] / weights[first].sum() / np.linalg.norm(vectors[first], axis=1)
+    return WeightedQuery(cast("Sequence[float]", normalised(weights @ vectors)), vectors[first] * scales[:, None])
+
+
+def keep_ends(text: str, most: int) -> str:
+    """Shorten a text to its beginning and its end: people ask before or after what they paste."""
+    return text if len(text) <= most else f"{text[: most // 2 - 1]} {text[-(most // 2) :]}"

@@ -1,0 +1,42 @@
+"""Token vectors for late interaction. Only the sign of each number is kept, which ranks as well in 3 % of the bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+from numpy.typing import NDArray
+
+from mnemolog.projections.embedding.encoding import Tokens
+from mnemolog.projections.words.stop_words import is_stop_word
+
+_MOST_TOKENS = 64
+_BLOCK = 1 << 18
+"""Multiplications up to which BLAS stays on one thread. Its others would spin, and take cores from the model."""
+
+
+def pack_tokens(tokens: Tokens | None) -> bytes:
+    """Return the signs of a text's different tokens without stop words; of a long text, of the least common ones."""
+    if tokens is None:
+        return b""
+    first: dict[int, int] = {}
+    for at, (token, word) in enumerate(zip(tokens.ids, tokens.words, strict=True)):
+        if token not in first and not is_stop_word(word):
+            first[token] = at
+    kept = [first[token] for token in sorted(first)[-_MOST_TOKENS:]]  # vocabularies list common tokens first
+    return np.packbits(tokens.vectors[kept] > 0, axis=1).tobytes()
+
+
+def match_tokens(query: NDArray[np.float32], texts: Sequence[bytes]) -> NDArray[np.float32]:
+    """Return, for each packed text and each token of the query, the best product with a token of that text."""
+    tokens, dimension = query.shape
+    width = -(-dimension // 8)
+    packed = np.frombuffer(b"".join(texts), np.uint8).reshape(-1, width)
+    best = np.zeros((len(texts), tokens), np.float32)
+    if len(packed):
+        step, bits = max(_BLOCK // query.size, 1), np.unpackbits(packed, axis=1, count=dimension)
+        sums = np.concatenate([bits[at : at + step].astype(np.float32) @ query.T for at in range(0, len(bits), step)])
+        counts = np.array([len(text) // width for text in texts])
+        highest = np.maximum.reduceat(sums, (np.cumsum(counts) - counts)[counts > 0])
+        best[counts > 0] = (2 * highest - query.sum(axis=1)) / np.sqrt(dimension)  # bits of 0 and 1 stand for -1 and 1
+    return best

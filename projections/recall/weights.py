@@ -1,0 +1,52 @@
+"""Every number that decides a ranking. `docs/recall.md` says on which data they were chosen."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Weights:
+    """What is added to a message's score is in standard deviations of the owner's messages."""
+
+    # Memories and messages
+    bm25_k1: float = 1.2
+    bm25_b: float = 0.6
+    rarity_power: float = 1.5
+    stop_word: float = 0.02
+    """What a stop word of the query counts, compared with another word that is as rare."""
+    memory_meaning: float = 0.5
+    message_meaning: float = 0.6
+    """The share of meaning in a score; words have the rest."""
+
+    # Messages. Neighbours are the previous message, the one before it, the next, and the one after that.
+    neighbours: tuple[float, ...] = (0.2, 0.1, 0.1, 0.05)
+    after_question: float = 0.6
+    """The weight of the previous message if it asks something."""
+    speaker: float = 1.5
+    date: float = 2.0
+    half_life_before: float = 1.0
+    half_life_after: float = 4.0
+    """Days in which the gain of a named date halves. People tell of things after they happened."""
+    length: float = 0.3
+    full_length: int = 250
+    """Bytes from which a message no longer counts as short."""
+    assistant: float = -1.5
+    conversation: float = 0.25
+    """The share of its conversation's best score that each message gains."""
+    full_priors: int = 100
+    """With fewer messages, no match can stand out by many deviations, so all that is not the text counts less."""
+
+    # Late interaction
+    candidates: int = 40
+    late: float = 0.6
+    late_neighbours: tuple[float, ...] = (0.9, 0.8, 0.8, 0.7)
+
+    # Context
+    adjacent: float = -2.0
+    """The least score of a message next to a hit, compared with that hit."""
+    cost: float = 0.6
+    """What a line loses by the logarithm of its tokens."""
+
+
+WEIGHTS = Weights()

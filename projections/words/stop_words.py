@@ -1,0 +1,24 @@
+"""The English words that say nothing about a query's subject. In other languages, only their frequency tells."""
+
+from __future__ import annotations
+
+import re
+
+_WORDS = """
+a an the this that these those some any each every both other such all
+i me my mine myself you your yours yourself he him his himself she her hers herself it its itself
+we us our ours ourselves they them their theirs themselves
+what which who whom whose when where why how
+am is are was were be been being do does did doing have has had having can could shall should will would might must
+of in on at to from by for with about as into onto over under up down out off through during between
+and or but if so than then because while there here too very just also
+s t d m ll re ve
+"""
+_STOP_WORDS = frozenset(_WORDS.split())
+_PUNCTUATION = re.compile("[\\s.,;:!?()\\[\\]{}\"'`\u2018\u2019\u201c\u201d\u3001\u3002]+|^[-*#=_/|]+$")
+
+
+def is_stop_word(word: str) -> bool:
+    """Tell whether a word is a stop word or only punctuation. Abbreviations such as `IT` and `US` are not."""
+    parts = [part for part in _PUNCTUATION.split(word) if part]
+    return all(part.lower() in _STOP_WORDS and not (len(part) > 1 and part.isupper()) for part in parts)
