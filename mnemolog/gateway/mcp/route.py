@@ -62,7 +62,7 @@ async def answer_message(call: Call) -> Response:
     try:
         server = await asyncio.to_thread(_server, retire=retire == "true")  # the first call imports much
     except ModuleNotFoundError:
-        raise Problem(Failure.AWAY, "this server has no MCP: pip install 'mnemolog[mcp]' there") from None
+        raise Problem(Failure.AWAY, "this server has no MCP: pip install '.[mcp]' in its checkout") from None
     from mnemolog.gateway.mcp.tools import Connection
 
     body = await parsing.body(call.request, call.gateway.settings.max_body)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-pytest.importorskip("anthropic.lib.tools", reason="pip install 'mnemolog[anthropic]'")
+pytest.importorskip("anthropic.lib.tools", reason="pip install '.[anthropic]'")
 
 from anthropic.lib.tools import ToolError
 from anthropic.tools.memory import BetaLocalFilesystemMemoryTool

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-pytest.importorskip("google.adk.memory", reason="pip install 'mnemolog[google-adk]'")
+pytest.importorskip("google.adk.memory", reason="pip install '.[google-adk]'")
 
 from google.adk.events import Event, EventActions
 from google.adk.memory import InMemoryMemoryService

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-pytest.importorskip("langgraph.store.base", reason="pip install 'mnemolog[langgraph]'")
+pytest.importorskip("langgraph.store.base", reason="pip install '.[langgraph]'")
 
 from langgraph.store.base import GetOp, PutOp
 from langgraph.store.memory import InMemoryStore

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-pytest.importorskip("agents", reason="pip install 'mnemolog[openai-agents]'")
+pytest.importorskip("agents", reason="pip install '.[openai-agents]'")
 
 from agents import SQLiteSession
 

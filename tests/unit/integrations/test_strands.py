@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-pytest.importorskip("strands.memory.types", reason="pip install 'mnemolog[strands]'")
+pytest.importorskip("strands.memory.types", reason="pip install '.[strands]'")
 
 from strands.memory import MemoryManager
 from strands.tools.tools import validate_tool_use_name

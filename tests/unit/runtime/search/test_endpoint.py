@@ -103,7 +103,7 @@ def test_the_multilingual_model_finds_across_languages(tmp_path):
     answers = {
         "Welches Haustier hat sie?": "Ann has a dog called Rex.",
         "她对什么过敏": "Ann ist gegen Erdnüsse allergisch.",
-        "Where does she live?": "安住在北京。",
+        "Where does she live?": "她住在北京。",
     }
     with Memory(tmp_path, model=MULTILINGUAL.repository, patience=280) as memory:
         memory.add_many([{"text": text} for text in answers.values()], user="ann")
