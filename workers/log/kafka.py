@@ -218,4 +218,7 @@ class KafkaLog:
 
 
 def _silent(at: TopicPartition, error: KafkaError) -> Unavailable:
-    return Unavailable(f"{at.topic} partition {at.partition} cannot be asked for its offsets: {error!r}")
+    return Unavailable(
+        f"{at.topic} partition {at.partition} cannot be asked for its offsets: {error!r};"
+        " mnemolog topics check tells whether it exists"
+    )
