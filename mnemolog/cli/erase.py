@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from mnemolog.cli.terminal.options import bind_command, sub, verbs
 from mnemolog.cli.terminal.tables import escaped
+from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.runtime.bootstrap import open_services
 from mnemolog.runtime.deployment import deployment
@@ -89,12 +90,12 @@ def add_erase(parser: argparse.ArgumentParser) -> None:
     ):
         command = sub(group, kind, what)
         command.add_argument("ids", nargs="+", metavar="ID", type=str.lower, help="what to erase")
-        command.add_argument("--tenant", required=True, help="the tenant of the data")
+        add_tenant_option(command, "the tenant of the data")
         _erasing(command, kind)
     owner = sub(group, "owner", "all memories and messages of one agent and invoker")
     owner.add_argument("agent", help="the agent")
     owner.add_argument("invoker", help="the invoker")
-    owner.add_argument("--tenant", required=True, help="the tenant of the data")
+    add_tenant_option(owner, "the tenant of the data")
     _erasing(owner, "owner")
     tenant = sub(group, "tenant", "all memories, messages and memory spaces of a tenant; credentials and policy stay")
     tenant.add_argument("tenant", help="the tenant")

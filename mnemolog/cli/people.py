@@ -14,6 +14,7 @@ from typing import Any
 from mnemolog.cli.erase import wait_for_eraser
 from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
 from mnemolog.cli.terminal.tables import escaped
+from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.person_copy import page
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import from_text
@@ -170,7 +171,7 @@ def add_people(parser: argparse.ArgumentParser) -> None:
         command = sub(group, verb, what)
         if verb != "list":
             command.add_argument("user", help="the person's name, as agents and memory spaces use it")
-        command.add_argument("--tenant", required=True, help="the person's tenant")
+        add_tenant_option(command, "the person's tenant")
         if verb == "export":
             command.add_argument("--text", action="store_true", help="readable text instead of JSON")
             command.add_argument("--out", type=Path, metavar="FILE", help="where to write (default: print)")

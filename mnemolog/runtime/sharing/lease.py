@@ -76,14 +76,17 @@ class FolderLease:
         return await asyncio.wrap_future(pending)
 
     def finish_erasures(self) -> None:
-        """Wait until what this lease has erased is in no file, whoever holds the folder. Raises Unavailable."""
+        """Wait until what this lease has erased is in no file, whoever holds the folder, or log why it is not."""
         if self._erased:
             self._erased = False
-            with suppress(MemoryClosed):
+            try:
                 _require_success(self._folder.call(Call(FINISH_ERASURES), self._patience))
+            except MnemologError as error:
+                if self._folder.exists():
+                    _log.warning("erased data may stay in the folder's files for now: %s", error)
 
     def release(self) -> None:
-        """End the access. Raises Unavailable if an erasure could not be finished."""
+        """End the access."""
         try:
             self.finish_erasures()
         finally:
@@ -133,6 +136,10 @@ class _SharedFolder:
         self._holder: HolderThread | None = None
         self._helper: HelperProcess | None = None
 
+    def exists(self) -> bool:
+        """Return whether there is a log at the folder's path."""
+        return (self._settings.data / "mnemolog.db").exists()
+
     def add(self, lease: FolderLease) -> None:
         """Add a lease, after the closing by an earlier one has ended."""
         with self._lock:
@@ -179,6 +186,11 @@ class _SharedFolder:
             except OSError as error:
                 message = f"the data folder {self._settings.data} cannot be opened ({error}); check its path and owner"
                 raise Unavailable(message) from error
+            except ImportError as error:
+                if create:
+                    raise
+                message = f"this program cannot take the folder over ({error}); restart it if mnemolog was upgraded"
+                raise MemoryClosed(message) from error
 
     def _take_over(self, *, create: bool) -> None:
         """Become the holder, unless there is one, or a server is about to be it."""
@@ -187,7 +199,7 @@ class _SharedFolder:
             raise MemoryClosed(_CLOSED)
         if self._holder is not None and self._holder.folder.is_removed():
             self.let_go()
-        if not create and not (path / "mnemolog.db").exists():
+        if not create and not self.exists():
             message = f"the data folder {path} was removed while it was open; open it again to start an empty one"
             raise MemoryClosed(message)
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -255,11 +267,8 @@ def _let_go_of_all() -> None:
     with _process.lock:
         folders = list(_folders.values())
     for folder in folders:
-        try:
-            for lease in folder.leases.copy():
-                lease.finish_erasures()
-        except MnemologError as error:
-            _log.warning("an erasure is not finished yet: %s", error)
+        for lease in folder.leases.copy():
+            lease.finish_erasures()
         folder.let_go()
     finish_loading()
 

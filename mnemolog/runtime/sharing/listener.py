@@ -81,11 +81,18 @@ class Listener:
                     time.sleep(HEARTBEAT)
                     continue
                 if self._strangers.acquire(blocking=False):
-                    thread = threading.Thread(target=self._serve, args=[connection], name="mnemolog-guest")
-                    self._connections[connection] = thread
-                    thread.start()
+                    self._start_serving(connection)
                 else:
                     connection.close()
+
+    def _start_serving(self, connection: Connection) -> None:
+        self._connections[connection] = threading.Thread(target=self._serve, args=[connection], name="mnemolog-guest")
+        try:
+            self._connections[connection].start()
+        except RuntimeError:  # the system has no more threads, or Python is ending
+            del self._connections[connection]
+            self._strangers.release()
+            connection.close()
 
     def _serve(self, connection: Connection) -> None:
         try:

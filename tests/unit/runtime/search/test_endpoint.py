@@ -91,7 +91,7 @@ def test_what_is_added_while_the_endpoint_is_away_is_found_later(endpoint, tmp_p
 @pytest.mark.skipif("TEST_EMBED_URL" not in os.environ, reason="TEST_EMBED_URL names no endpoint")
 def test_a_real_endpoint(tmp_path, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_EMBED_URL", os.environ["TEST_EMBED_URL"])
-    texts = ["Ann prefers dark mode.", "The dog is called Rex.", "1,2;3." * 400]
+    texts = ["Ann prefers dark mode.", "The dog is called Rex.", "1,2;3. " * 400]
     with Memory(tmp_path, model=f"api:{os.environ['TEST_EMBED_MODEL']}") as memory:
         memory.add_many([{"text": text} for text in texts], user="ann")
         for query, text in zip(["display settings", "her pet", texts[2]], texts, strict=True):

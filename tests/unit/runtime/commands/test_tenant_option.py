@@ -1,0 +1,20 @@
+"""A folder with one tenant needs no `--tenant`."""
+
+import pytest
+
+from mnemolog import Memory
+
+pytestmark = pytest.mark.unit
+
+
+def test_commands_mean_the_only_tenant_and_ask_if_there_are_several(data, run):
+    assert run("tokens", "create", "--tenant", "default").code == 0
+    with Memory(data, model="hashing") as memory:
+        memory.add("Ann likes tea.", user="ann")
+        assert run("tokens", "create").code == 0
+        assert "ann" in run("people", "list").out
+        assert "ann" in run("people", "list", "--tenant", "default").out
+        run("tokens", "create", "--tenant", "acme")
+        refused = run("people", "erase", "ann")
+        assert (refused.code, len(memory.list(user="ann"))) == (2, 1)
+        assert "--tenant: acme, default" in refused.err
