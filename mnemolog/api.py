@@ -120,6 +120,38 @@ ROUTES: Mapping[str, Route] = {
     "conversations.delete": Route(
         "DELETE", "/conversations/{name}", "conversations_delete", "Erase a conversation", status=204, errors=(404, 409)
     ),
+    "learning.learn": Route(
+        "POST",
+        "/conversations/{name}/learn",
+        "conversations_learn",
+        "Learn memories from the next unread piece of a conversation; needs a language model",
+        errors=(409,),
+        example={"user": "ann"},
+    ),
+    "learning.origin": Route(
+        "GET",
+        "/memories/{id}/origin",
+        "memories_origin",
+        "Show a memory, also a retired one, with its messages and what it replaced",
+        errors=(404,),
+    ),
+    "undo.preview": Route(
+        "POST",
+        "/undo/preview",
+        "memories_preview_undo",
+        "Show what an undo would change, and the answers that were given any of it",
+        reads=True,
+        errors=(404,),
+        example={"conversation": "order 17", "user": "ann"},
+    ),
+    "undo.apply": Route(
+        "POST",
+        "/undo",
+        "memories_undo",
+        "Take back what a writer or a conversation has done; it may be repeated",
+        errors=(404, 409),
+        example={"conversation": "order 17", "user": "ann", "until": "2026-11-18T12:00:00Z"},
+    ),
     "people.page": Route("GET", "/people", "people_list", "The people of whom anything is kept, by name, and how much"),
     "people.get": Route(
         "GET",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler
@@ -10,6 +11,7 @@ from typing import Any
 
 from tests.web import WebRequest, served
 
+TOKENS = 100
 Reply = Callable[[BaseHTTPRequestHandler], None]
 
 
@@ -23,9 +25,27 @@ class Model:
         self.says: list[tuple[str, list[int]]] | Reply = []
         self.before: Callable[[], None] = lambda: None
 
+    def reset(self):
+        """Take notes, and forget what was asked."""
+        self.asked, self.says, self.before = [], take_notes, lambda: None
+        return self
+
+    def once(self, action):
+        """Do something while the next question is being answered."""
+
+        def before():
+            self.before = lambda: None
+            action()
+
+        self.before = before
+
+    @property
+    def questions(self):
+        return [body["messages"][-1]["content"] for _, body in self.asked]
+
     def answer(self, handler: BaseHTTPRequestHandler) -> None:
         """Answer a request."""
-        body = json.loads(handler.rfile.read(int(handler.headers["content-length"])))
+        body = handler.body = json.loads(handler.rfile.read(int(handler.headers["content-length"])))
         self.asked.append(({name.lower(): value for name, value in handler.headers.items()}, body))
         says = self.says
         self.before()
@@ -35,9 +55,26 @@ class Model:
             said(handler, json.dumps({"memories": [{"text": text, "events": events} for text, events in says]}))
 
 
-def said(handler: BaseHTTPRequestHandler, content: object) -> None:
+def take_notes(handler):
+    """Note each sentence of the user that begins with "I" or "My"; it outdates one with the same first three words."""
+    lines = [json.loads(line) for line in handler.body["messages"][-1]["content"].splitlines()]
+    if "new" in lines[0]:
+        answer = {
+            line["number"]: next(
+                (to for to, old in line["old"].items() if old.split()[:4] == line["new"].split()[:4]), "none"
+            )
+            for line in lines
+        }
+    else:
+        texts = " ".join(line["text"] for line in lines if line["by"] == "user")
+        answer = {"memories": [f"Noted: {sentence}" for sentence in re.findall(r"\b(?:I|My) [^.?]+\.", texts)]}
+    said(handler, json.dumps(answer))
+
+
+def said(handler: BaseHTTPRequestHandler, content: object, finish_reason: str = "stop") -> None:
     """Write what a model has said as the protocol has it."""
-    written(handler, 200, json.dumps({"choices": [{"message": {"role": "assistant", "content": content}}]}).encode())
+    choice = {"message": {"role": "assistant", "content": content}, "finish_reason": finish_reason}
+    written(handler, 200, json.dumps({"choices": [choice], "usage": {"total_tokens": TOKENS}}).encode())
 
 
 def written(handler: BaseHTTPRequestHandler, status: int, body: bytes, **headers: str) -> None:

@@ -76,6 +76,10 @@ class FactIndex:
         """Select all records of a tenant."""
         return await self._select({partition: [fact_lists.of_tenant(tenant)] for partition in range(self.partitions)})
 
+    async def writer(self, tenant: str, actor: str) -> Selection:
+        """Select an actor's facts about memories and messages."""
+        return await self._select({one: [fact_lists.of_writer(tenant, actor)] for one in range(self.partitions)})
+
     async def _select(self, lists: Mapping[int, Iterable[str]]) -> Selection:
         found = {}
         for partition, names in lists.items():

@@ -23,6 +23,7 @@ from weakref import WeakValueDictionary
 
 from mnemolog.audit.fact_index import FactIndex, Selection
 from mnemolog.audit.log_reader import About, Facts, collected
+from mnemolog.audit.past import writes
 from mnemolog.audit.past.being_erased import Hiding
 from mnemolog.audit.past.earlier import earlier
 from mnemolog.audit.past.history import history, owned
@@ -32,8 +33,10 @@ from mnemolog.domain.ports.audit import AuditQuestion, Earlier, NotAsked, OnProg
 from mnemolog.domain.ports.queries import MemoryRow
 from mnemolog.domain.ports.search import FoundMemory
 from mnemolog.domain.ports.storage import Embedder, Scope, embedded_part, reaches
+from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.streams import stream
 
 _AT_ONCE = 2
 _MOST = 5_000
@@ -106,6 +109,21 @@ class LogAudits:
             selection = await self._index.streams(scope.tenant, await self._shortlist(scope, query, top, at))
         _, hits = await self._search(scope, query, threshold, as_of, silent, selection)
         return [FoundMemory(cast("MemoryRow", row.fields), similarity) for similarity, row in hits[:top]]
+
+    async def find_written(
+        self, tenant: str, actor: str, period: range, slots: Collection[int] | None
+    ) -> Sequence[str]:
+        """Return the subjects of an actor's writes to memories and messages in a period (µs), in some slots or all."""
+        selection = await (self._index.writer(tenant, actor) if slots is None else self._index.slots(slots))
+        where = list(selection.partitions)
+        return await self._ask(tenant, selection, lambda log: writes.find_written(log, where, tenant, actor, period))
+
+    async def read_memories(self, tenant: str, ids: Collection[str]) -> Mapping[str, Sequence[Fact]]:
+        """Return all facts of these memories by id, without the memories that are deleted by now."""
+        streams = {stream(tenant, "memory", identifier) for identifier in ids}
+        selection = await self._index.streams(tenant, streams)
+        where = list(selection.partitions)
+        return await self._ask(tenant, selection, lambda log: writes.read_memories(log, where, streams))
 
     async def earlier(self, tenant: str, ids: Collection[str]) -> Earlier:
         """Return what memories, spaces, sessions and their events said before they were changed."""

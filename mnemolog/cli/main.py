@@ -31,6 +31,7 @@ _COMMANDS = {
     "tokens": "API tokens for programs and people",
     "keys": "keys that sign commands on Kafka",
     "import": "import chats and memories from ChatGPT, Claude, Mem0, or JSON messages",
+    "undo": "take back what a writer or a conversation has done",
     "mcp": "give an agent its memory as tools, over standard input and output",
     "log": "the log of facts",
     "topics": "the topics in Kafka",

@@ -23,6 +23,17 @@ from __future__ import annotations
 
 from mnemolog.client.asynchronous import AsyncConversation, AsyncMemory
 from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound, TooLarge
+from mnemolog.client.learning import (
+    AsyncUndoPlan,
+    Dropped,
+    Learned,
+    Origin,
+    UndoAnswer,
+    UndoChange,
+    UndoConflict,
+    Undone,
+    UndoPlan,
+)
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hit, Hits, Message, Page, Person, Version
 from mnemolog.client.synchronous import Conversation, Memory
 from mnemolog.domain.values.errors import FolderInUse, MnemologError, Unavailable
@@ -30,23 +41,32 @@ from mnemolog.domain.values.errors import FolderInUse, MnemologError, Unavailabl
 __all__ = [
     "AsyncConversation",
     "AsyncMemory",
+    "AsyncUndoPlan",
     "Conflict",
     "Conversation",
     "ConversationSummary",
+    "Dropped",
     "Entry",
     "FolderInUse",
     "Forgotten",
     "Hit",
     "Hits",
     "Invalid",
+    "Learned",
     "Memory",
     "Message",
     "MnemologError",
     "NotAllowed",
     "NotFound",
+    "Origin",
     "Page",
     "Person",
     "TooLarge",
     "Unavailable",
+    "UndoAnswer",
+    "UndoChange",
+    "UndoConflict",
+    "UndoPlan",
+    "Undone",
     "Version",
 ]

@@ -119,7 +119,14 @@ class HttpTransport:
         path = "/".join(_DOT_SEGMENTS.get(part, part) for part in path.split("/"))  # a name, not a step upwards
         headers = request.headers | ({"authorization": f"Bearer {_check_token(token)}"} if token else {})
         url = f"{self._url}{path}{mark}{query}"
-        return {"method": request.method, "url": url, "headers": headers, "content": request.content}
+        timeout = httpx2.Timeout(_TIMEOUT, read=request.timeout or _TIMEOUT)
+        return {
+            "method": request.method,
+            "url": url,
+            "headers": headers,
+            "content": request.content,
+            "timeout": timeout,
+        }
 
     def _read_response(self, response: httpx2.Response) -> HttpAnswer:
         if response.has_redirect_location:

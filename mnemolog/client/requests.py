@@ -77,6 +77,8 @@ class ClientRequest(Generic[T]):
     key: str = field(default_factory=lambda: str(uuid.uuid4()))
     operation: str = ""
     arguments: Json = field(default_factory=dict)
+    timeout: float | None = None
+    """Seconds to wait for a server's answer, if it may take longer than usual."""
 
     @property
     def encoded_arguments(self) -> bytes:

@@ -12,8 +12,9 @@ from itertools import count
 from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
-from mnemolog.client import requests
+from mnemolog.client import learning, requests
 from mnemolog.client.errors import TooLarge
+from mnemolog.client.learning import Learned, Origin, UndoPlan
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.requests import ClientRequest, Name
 from mnemolog.client.transport import FolderOptions, Token, Verify, open_transport
@@ -182,6 +183,31 @@ class Memory:
         """Return all versions of a memory, oldest first. Raises NotFound."""
         return self.send(requests.history(id))
 
+    def origin(self, id: Name) -> Origin:  # noqa: A002
+        """Return a memory, also a retired one, with the messages it cites and what it replaced. Raises NotFound."""
+        return self.send(learning.get_origin(id))
+
+    def undo(
+        self,
+        *,
+        writer: str | None = None,
+        conversation: Name | None = None,
+        since: str | date | None = None,
+        until: str | date | None = None,
+        user: Name | None = None,
+        agent: Name | None = None,
+        of: str | None = None,
+    ) -> UndoPlan:
+        """Plan to take back what a writer (an `actor` of `history`) or a conversation did, or the undo with id `of`.
+
+        Nothing changes before the plan's `apply()`. Without `user` it covers everybody. Raises Invalid, NotAllowed.
+        """
+        preview = learning.preview_undo(
+            writer=writer, conversation=conversation, since=since, until=until, user=user, agent=agent, of=of
+        )
+        plan = self.send(preview)
+        return UndoPlan(**vars(plan), apply=partial(self.send, learning.apply_undo(preview, plan)))
+
     # ---- people ------------------------------------------------------------------------------------------------------
 
     def people(self) -> builtins.list[Person]:
@@ -289,6 +315,16 @@ class Conversation:
             except TooLarge:
                 return self.messages()[-last:]
         return self._all(partial(requests.messages_after, self.name, self._whose))
+
+    def learn(self, *, failed: bool = False) -> Learned:
+        """Have the language model turn the unread messages into memories; with `failed`, also those it has failed on.
+
+        Raises Invalid if no model is set. After Unavailable, call it again: it goes on where it was.
+        """
+        total, after = Learned(), None
+        while after := self._send(learning.learn(self.name, self._whose, total, failed=failed, after=after)):
+            pass
+        return total
 
     def delete(self) -> None:
         """Erase the conversation and what was learned from it. Raises NotFound if there is none."""

@@ -110,7 +110,8 @@ def same_target(seen: StateReader, acceptance: Acceptance, tenant: str, command:
             return True  # its parts name what they change
         case message.DeleteConversation() if kind_of(acceptance.facts[0].stream) == "memory":
             # It erased only learned memories, and nothing says from which conversation they were.
-            return acceptance.facts[0].about == _WITH_SOURCE
+            first = acceptance.facts[0]
+            return first.about == _WITH_SOURCE or (first.version > 0 and not first.of)
         case _:
             return _same_first_fact(seen, acceptance.facts[0], tenant, command)
 

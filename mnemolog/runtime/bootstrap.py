@@ -17,6 +17,7 @@ from mnemolog.domain.ports.storage import Embedder, Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.projections.projector import project
+from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.ports import Deployment
 from mnemolog.runtime.process.clock import now
@@ -48,19 +49,26 @@ def build_services(backend: Backend) -> Services:
     deployment, store, partitions = backend.deployment, backend.store, backend.deployment.partitions
     queries = StoreQueries(store, partitions)
     bus, settings = CommandBus(backend.propose, secrets.token_bytes), backend.settings
+    learner = None
+    if backend.settings.extract_url:
+        from mnemolog.runtime.extraction.loop import build_learner
+
+        learner = build_learner(backend.settings, backend.propose, store, partitions, backend.search)
     ports = Ports(
         bus=bus,
         queries=queries,
+        provenance=Provenance(store, partitions),
         search=backend.search,
         audits=LogAudits(deployment.log, FactIndex(store, partitions), project, backend.embedder),
         ready=backend.ready,
         clock=now,
         entropy=secrets.token_bytes,
+        learner=learner,
         recorder=backend.recorder,
         people=ErasablePeople(bus, store, partitions),
         command_ends=deployment.command_ends,
         # On Kafka, looking for them means reading the whole topic.
-        search_texts=settings.runtime != "kafka" or settings.usage == "queries" or isinstance(backend.search, _NoIndex),
+        search_texts=settings.runtime != "kafka" or settings.usage == "queries" or isinstance(backend.search, NoIndex),
         open_usage=deployment.usage,
     )
     return Services(ports)
@@ -73,7 +81,7 @@ async def open_services(settings: Settings, deployment: Deployment) -> AsyncIter
     async def ready() -> Mapping[str, str]:
         return {}
 
-    reads, no_index = recorder(settings, now, secrets.token_bytes), cast("Any", _NoIndex())
+    reads, no_index = recorder(settings, now, secrets.token_bytes), cast("Any", NoIndex())
     async with deployment.operator() as operator:
         backend = Backend(
             settings=settings,
@@ -92,7 +100,7 @@ async def open_services(settings: Settings, deployment: Deployment) -> AsyncIter
                 await _write_usage(reads, operator.usage)
 
 
-class _NoIndex:
+class NoIndex:
     """Takes the place of the search index and its model, which belong to the server."""
 
     def __getattr__(self, name: str) -> NoReturn:

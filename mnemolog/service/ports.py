@@ -6,17 +6,21 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from mnemolog.domain.ports.audit import Audits
 from mnemolog.domain.ports.queries import Queries
 from mnemolog.domain.ports.search import Search
 from mnemolog.domain.ports.usage import Action, Usage, UsageScope
+from mnemolog.projections.provenance import Provenance
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context
 from mnemolog.service.edge import CommandEnds
 from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.service.read_counter import Recorder
+
+if TYPE_CHECKING:
+    from mnemolog.service.learner import Learner
 
 Readiness = Callable[[], Awaitable[Mapping[str, str]]]
 """Returns a reason for each part that does not work yet; empty if all do."""
@@ -29,11 +33,13 @@ class Ports:
 
     bus: CommandBus
     queries: Queries
+    provenance: Provenance
     search: Search
     audits: Audits
     ready: Readiness
     clock: Callable[[], int]
     entropy: Callable[[int], bytes]
+    learner: Learner | None = None
     recorder: Recorder | None = None
     people: ErasablePeople
     command_ends: CommandEnds

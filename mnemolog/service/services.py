@@ -13,10 +13,12 @@ from mnemolog.service.context import Context
 from mnemolog.service.conversations import Conversations
 from mnemolog.service.erasure import Erasures
 from mnemolog.service.errors import ServiceError
+from mnemolog.service.learning import Learning
 from mnemolog.service.memories import Memories
 from mnemolog.service.models import parse_request
 from mnemolog.service.people import People
 from mnemolog.service.ports import Ports
+from mnemolog.service.undo import Undos
 from mnemolog.service.use_case import Signature, read_signature
 
 
@@ -25,6 +27,8 @@ class Services:
 
     memories: Memories
     conversations: Conversations
+    learning: Learning
+    undo: Undos
     people: People
     erasures: Erasures
 
@@ -32,6 +36,8 @@ class Services:
         self.ports = ports
         self.memories = Memories(ports)
         self.conversations = Conversations(ports)
+        self.learning = Learning(ports)
+        self.undo = Undos(ports)
         self.people = People(ports)
         self.erasures = Erasures(ports)
 

@@ -51,14 +51,21 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         "mnemolog.gateway",
         "mnemolog.service",
     ),
-    "mnemolog.service": ("mnemolog.domain", "mnemolog.service", "mnemolog.projections", "mnemolog.audit"),
+    "mnemolog.extraction": ("mnemolog.domain", "mnemolog.extraction", "mnemolog.projections.words"),
+    "mnemolog.service": (
+        "mnemolog.domain",
+        "mnemolog.extraction",
+        "mnemolog.service",
+        "mnemolog.projections",
+        "mnemolog.audit",
+    ),
     "mnemolog.cli": ("mnemolog",),
     "mnemolog.audit": ("mnemolog.domain", "mnemolog.audit"),
     "mnemolog.runtime": ("mnemolog",),
     "mnemolog.producers": ("mnemolog.domain", "mnemolog.http_client", "mnemolog.producers"),
     "mnemolog.files": (),
     "mnemolog.projections": ("mnemolog.domain", "mnemolog.files", "mnemolog.http_client", "mnemolog.projections"),
-    "mnemolog.workers": ("mnemolog.domain", "mnemolog.workers"),
+    "mnemolog.workers": ("mnemolog.domain", "mnemolog.extraction", "mnemolog.workers"),
 }
 
 PURE_THIRD_PARTY = {"pydantic", "pydantic_core"}

@@ -1,47 +1,64 @@
 """The extraction worker: it does the due `extract_memories` of sessions, which else wait for an agent.
 
-1. A session is read, a model is asked, what it has found is written, and only then the session is marked as done. What
-   fails on the way is tried again later, from the beginning.
+1. A session is read piece by piece, what the model has found is written, and only then the session is marked as done.
+   That is refused if events came meanwhile. A later try asks only about what is new, changed or left.
 2. A memory's key is made of its session and its number there: another try replaces what the one before has written, and
    erases what that has written more.
 3. Each write names the version that was there before the model was asked. So of two workers with one session the later
    one notices the other; he takes back what he has written, and nothing is there twice.
 4. The same happens where somebody has deleted the session meanwhile.
+5. If the model keeps failing on a piece, the others are stored, and the session stays due and visible. That piece is
+   not tried again until the worker restarts.
 """
 
 from __future__ import annotations
 
 import logging
-import time
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
-from mnemolog.domain.aggregates.maintenance import EXTRACTION, CompleteExtraction
+from mnemolog.domain.aggregates.maintenance import EXTRACTION, CompleteExtraction, ExtractedTarget
 from mnemolog.domain.aggregates.memory import DeleteMemory, Keyed, MemoryTarget, NewMemory, PutMemory
-from mnemolog.domain.aggregates.session_commands import SessionTarget
 from mnemolog.domain.codec import Envelope
-from mnemolog.domain.ports.queries import EventFilter, EventRow, Filter, Queries, SessionRow, SpaceRow
+from mnemolog.domain.ports.queries import EventFilter, EventRow, Filter, Queries, SessionRow, SpaceRow, get_version
 from mnemolog.domain.ports.retention import Due, DueExtraction
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.conditions import parse
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
+from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.schema import Command
-from mnemolog.workers.extraction.reading import ExtractedMemory, instructions, pieces, read
+from mnemolog.domain.values.times import to_text
+from mnemolog.extraction.backoff import Backoff
+from mnemolog.extraction.model import INTERRUPTIONS, InvalidAnswer, Meter, ModelUnavailable, Reader
+from mnemolog.extraction.pieces import Line, pack, split_line
+from mnemolog.extraction.reading import Finding, normalize, read_piece
 
 ACTOR = "operator/extraction"
 """Not a worker's: the log remembers its commands, so one that was sent twice is answered as the first time."""
 _log = logging.getLogger(__name__)
 _AGENT = "assistant"
 _PAGE = 100
-_FIRST_REST, _LONGEST_REST, _MOST_TRIES = 60.0, 3_600.0, 10
-
-Ask = Callable[[str | None, str, str], Awaitable[str]]
-"""Ask a model, None for the usual one, with instructions and a text; returns its answer. Raises OSError, ValueError."""
 
 
-class _Talk(NamedTuple):
+class _Refused(MnemologError):
+    def __init__(self, rejected: Rejected) -> None:
+        super().__init__(rejected.detail)
+        self.reason = rejected.reason
+
+
+@dataclass(slots=True)
+class _Progress:
+    """What is paid for of a due session: by the hashes of its lines, the findings of a piece; None if it failed."""
+
+    pieces: dict[frozenset[int], Sequence[Finding] | None] = field(default_factory=dict)
+    stored: Sequence[Finding] = ()
+    interruptions: int = 0
+    backoff: Backoff = field(default_factory=Backoff)
+
+
+class _Session(NamedTuple):
     """A session, and where its memories go."""
 
     tenant: str
@@ -61,7 +78,7 @@ class _Talk(NamedTuple):
         return {"space": self.space["id"], "session": self.session["id"]}
 
 
-class Extracting:
+class SessionExtractor:
     """Extracts what is due, one session after another."""
 
     def __init__(
@@ -69,52 +86,39 @@ class Extracting:
         due: Due,
         queries: Queries,
         propose: Callable[[Sequence[Envelope]], Awaitable[Sequence[Outcome]]],
-        ask: Ask,
+        reader: Reader,
         entropy: Callable[[int], bytes],
     ) -> None:
-        """Take where to look, where to write, and whom to ask."""
-        self._due, self._queries, self._propose, self._ask, self._entropy = due, queries, propose, ask, entropy
-        self._resting: dict[str, tuple[float, int]] = {}
+        self._due, self._queries, self._propose, self._reader, self._entropy = due, queries, propose, reader, entropy
+        self._progress: dict[DueExtraction, _Progress] = {}
 
-    async def look(self, partitions: Iterable[int] | None = None) -> int:
-        """Extract from the sessions that are due and not resting; return from how many. Raises Unavailable.
-
-        Without `partitions` it looks in all of them. After a failure the others wait for the next look: whom we ask may
-        be away.
-        """
+    async def extract_due(self, partitions: Iterable[int]) -> int:
+        """Extract from the sessions that are due and not resting; return from how many. Raises Unavailable."""
+        found = [one for partition in partitions for one in await self._find_due(partition)]
+        self._progress = {one: self._progress.get(one) or _Progress() for one in found}
         done = 0
-        for partition in range(self._due.partitions) if partitions is None else partitions:
-            skip = 0
-            while found := await self._due.extractions(partition, skip, _PAGE):
-                left = 0
-                for one in found:
-                    if self._resting.get(one.session, (0.0, 0))[0] > time.monotonic():
-                        left += 1
-                    elif (talk := await self._talk(one)) is None:
-                        left += 1  # its space is deleted, and it waits to be erased
-                    elif await self._tried(talk):
-                        done += 1
-                    else:
-                        return done
-                skip += left
+        for due, progress in self._progress.items():
+            if progress.backoff.resting or (talk := await self._load(due)) is None:
+                continue
+            try:
+                done += await self._extract(talk, progress)
+            except (MnemologError, OSError, ValueError) as error:
+                if isinstance(error, _Refused) and error.reason is Reason.STALE_EVENT:
+                    continue
+                progress.backoff.rest(error.retry_after if isinstance(error, ModelUnavailable) else 0)
+                rest, why = progress.backoff.seconds, str(error) or type(error).__name__
+                _log.warning("no memories of session %s yet, again in %d s: %s", due.session, rest, why)
+                if isinstance(error, ModelUnavailable) and not error.counts:  # the others would fare no better now
+                    break
         return done
 
-    async def _tried(self, talk: _Talk) -> bool:
-        """Tell whether the session is done; else it rests, longer each time."""
-        name = talk.session["id"]
-        try:
-            await self._extract(talk)
-        except (MnemologError, OSError, ValueError) as error:
-            _, tries = self._resting.get(name, (0.0, 0))
-            rest = min(_FIRST_REST * 2**tries, _LONGEST_REST)
-            self._resting[name] = (time.monotonic() + rest, min(tries + 1, _MOST_TRIES))
-            why = str(error) or type(error).__name__
-            _log.warning("no memories of session %s yet, again in %d s: %s", name, rest, why)
-            return False
-        self._resting.pop(name, None)
-        return True
+    async def _find_due(self, partition: int) -> Sequence[DueExtraction]:
+        found: list[DueExtraction] = []
+        while page := await self._due.extractions(partition, len(found), _PAGE):
+            found += page
+        return found
 
-    async def _talk(self, due: DueExtraction) -> _Talk | None:
+    async def _load(self, due: DueExtraction) -> _Session | None:
         """Return what is known of a session, None if it has gone."""
         space = await self._queries.space(due.tenant, None, due.space)
         session = await self._queries.session(due.tenant, due.space, due.session)
@@ -122,54 +126,84 @@ class Extracting:
             return None
         strategies = [one for one in session["lifecycle_strategies"] if one["type"] == EXTRACTION]
         options: Mapping[str, Any] = next((one["opts"] for one in strategies if one.get("opts")), {})
-        return _Talk(due.tenant, space, session, options.get("agentId") or _AGENT, options.get("metadata") or {})
+        return _Session(due.tenant, space, session, options.get("agentId") or _AGENT, options.get("metadata") or {})
 
-    async def _extract(self, talk: _Talk) -> None:
-        """Ask, write, and mark the session as done. Raises what prevents it, with nothing written that will not be."""
-        before = await self._versions(talk)
-        found = await self._found(talk)
+    async def _extract(self, talk: _Session, progress: _Progress) -> bool:
+        """Ask, write, and mark the session as done; tell whether it is."""
+        before, events = await self._read_versions(talk), await self._read_events(talk)
+        found = await self._read(talk, events, progress)
+        if events != await self._read_events(talk):
+            return False  # people are still talking
+        if None not in progress.pieces.values():
+            await self._store(talk, found, before, max((event["created"] for event in events), default=0))
+            return True
+        if found != progress.stored:
+            await self._store(talk, found, before, None)
+            progress.stored = found
+        progress.backoff.rest()
+        return False
+
+    async def _store(
+        self, talk: _Session, found: Sequence[Finding], before: dict[str, tuple[str, int]], through: int | None
+    ) -> None:
+        """Write the memories. With `through`, the time of the newest event, the session is complete."""
         written: list[Accepted] = []
         try:
             for number, one in enumerate(found):
-                key = _key(talk, number)
+                key = _make_key(talk, number)
                 target = Keyed(agent=talk.agent, invoker=talk.user, key=key, expected=before.pop(key, ("", 0))[1])
-                metadata = {**talk.metadata, **talk.source, "events": sorted(set(one.events))}
+                metadata = {**talk.metadata, **talk.source, "events": list(one.cites)}
                 written.append(
-                    await self._do(
+                    await self._require(
                         talk, PutMemory(target=target, parts=(NewMemory(content=one.text, metadata=metadata),))
                     )
                 )
+            if through is None:
+                return
             for memory, version in before.values():
-                await self._do(talk, DeleteMemory(target=MemoryTarget(memory=memory, expected=version)))
-            done = SessionTarget(space=talk.space["id"], user=talk.space["user"], session=talk.session["id"])
-            await self._do(talk, CompleteExtraction(target=done))
-        except ValueError:
+                await self._require(talk, DeleteMemory(target=MemoryTarget(memory=memory, expected=version)))
+            done = ExtractedTarget(**talk.source, user=talk.space["user"], through=to_text(through))
+            await self._require(talk, CompleteExtraction(target=done))
+        except _Refused:
             for accepted in written:
                 (fact,) = accepted.facts
                 taken = MemoryTarget(memory=fact.subject, expected=fact.version + 1)
-                await self._decided(talk, DeleteMemory(target=taken))  # refused where another has written since
+                await self._send(talk, DeleteMemory(target=taken))  # refused where another has written since
             raise
 
-    async def _versions(self, talk: _Talk) -> dict[str, tuple[str, int]]:
+    async def _read_versions(self, talk: _Session) -> dict[str, tuple[str, int]]:
         """Return what an earlier try has written: by key, each memory's id and version."""
         wanted = Filter(agent=talk.agent, invoker=talk.user, where=parse({"session": talk.session["id"]}))
         rows = await self._queries.memories(talk.tenant, wanted, 0, None)
         return {
-            str(row["key"]): (row["id"], int(max(row["text_version"], row.get("touched", 0))) + 1)
+            str(row["key"]): (row["id"], get_version(row))
             for row in rows
-            if str(row.get("key", "")).startswith(_key(talk, ""))
+            if str(row.get("key", "")).startswith(_make_key(talk, ""))
         }
 
-    async def _found(self, talk: _Talk) -> Sequence[ExtractedMemory]:
-        """Return what the model finds in all of the session, the same text once."""
-        told = instructions(talk.space["custom_instructions"])
-        found: dict[str, ExtractedMemory] = {}
-        for numbers, text in pieces(await self._events(talk)):
-            for one in read(await self._ask(talk.space["llm_model_name"], told, text), numbers):
-                found.setdefault(one.text, one)
-        return list(found.values())
+    async def _read(self, talk: _Session, events: Sequence[EventRow], progress: _Progress) -> Sequence[Finding]:
+        """Ask about the lines that are not paid for yet. Return what was found in all of them, the same text once."""
+        reader = replace(self._reader, model=talk.space["llm_model_name"] or self._reader.model)
+        custom = talk.space["custom_instructions"] or ""
+        size = max(reader.piece - len(custom.encode()), reader.piece // 2)
+        lines = {hash(part): part for event in events for part in split_line(_make_line(talk, event), size)}
+        progress.pieces = {piece: found for piece, found in progress.pieces.items() if piece <= lines.keys()}
+        paid = set[int]().union(*progress.pieces)
+        for piece in pack((line for name, line in lines.items() if name not in paid), size, Line.measure):
+            meter, findings = Meter(), None
+            try:
+                findings = await read_piece(reader, piece, meter, custom)
+            except (ModelUnavailable, InvalidAnswer) as error:
+                if isinstance(error, ModelUnavailable):
+                    progress.interruptions += error.counts or meter.tokens > 0
+                    if progress.interruptions < INTERRUPTIONS:
+                        raise
+                _log.error("no memories of a piece of session %s, which stays due: %s", talk.session["id"], error)
+            progress.pieces[frozenset(map(hash, piece))], progress.interruptions = findings, 0
+        kept = [one for found in progress.pieces.values() for one in found or () if not one.dropped]
+        return list({normalize(one.text): one for one in kept}.values())
 
-    async def _events(self, talk: _Talk) -> Sequence[EventRow]:
+    async def _read_events(self, talk: _Session) -> Sequence[EventRow]:
         events: list[EventRow] = []
         while True:
             page = await self._queries.events(
@@ -179,14 +213,14 @@ class Extracting:
             if len(page.items) < _PAGE:
                 return events
 
-    async def _do(self, talk: _Talk, command: Command) -> Accepted:
-        """Return the acceptance of a command. Raises ValueError if it is refused, Unavailable."""
-        result = await self._decided(talk, command)
+    async def _require(self, talk: _Session, command: Command) -> Accepted:
+        """Return the acceptance of a command. Raises _Refused, Unavailable."""
+        result = await self._send(talk, command)
         if isinstance(result, Rejected):
-            raise ValueError(result.detail)  # noqa: TRY004 -- a refusal is no wrong call
+            raise _Refused(result)
         return result
 
-    async def _decided(self, talk: _Talk, command: Command) -> Accepted | Rejected:
+    async def _send(self, talk: _Session, command: Command) -> Accepted | Rejected:
         name = str(uuid.uuid4())
         slot = slot_of_command(talk.tenant, name, command)
         assert slot is not None  # noqa: S101 -- every id here is one of ours
@@ -194,5 +228,11 @@ class Extracting:
         return outcome.result
 
 
-def _key(talk: _Talk, number: int | str) -> str:
+def _make_line(talk: _Session, event: EventRow) -> Line:
+    kind, name = event["emitter"]["type"], event["emitter"].get("id")
+    by = "user" if kind == "user" or name == talk.user else "assistant"
+    return Line(event["sequence"], by, event["body"]["content"], name)
+
+
+def _make_key(talk: _Session, number: int | str) -> str:
     return f"session/{talk.session['id']}/{number}"

@@ -13,6 +13,7 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.search import FoundMemory
 from mnemolog.domain.ports.storage import Checkpoint, Scope
 from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import Json
 
 Places = Mapping[str, tuple[str, int]]
@@ -153,6 +154,16 @@ class Audits(Protocol):
 
     async def find(self, scope: Scope, query: str, threshold: float, top: int, as_of: str) -> Sequence[FoundMemory]:
         """Search like `search`, and return the rows as the views had them."""
+        ...
+
+    async def find_written(
+        self, tenant: str, actor: str, period: range, slots: Collection[int] | None
+    ) -> Sequence[str]:
+        """Return the subjects of an actor's writes to memories and messages in a period (µs), in some slots or all."""
+        ...
+
+    async def read_memories(self, tenant: str, ids: Collection[str]) -> Mapping[str, Sequence[Fact]]:
+        """Return all facts of these memories by id, without the memories that are deleted by now."""
         ...
 
     async def earlier(self, tenant: str, ids: Collection[str]) -> Earlier:

@@ -62,6 +62,11 @@ def is_current(memory: Mapping[str, Any], now: int) -> bool:
     return not memory.get("retired") and not 0 < (memory.get("expires") or 0) <= now
 
 
+def is_edited(memory: MemoryRow) -> bool:
+    """Tell whether a caller has changed a learned memory, and no undo has taken that back."""
+    return max(memory["text_version"], memory.get("touched", 0)) > memory.get("original", 0)
+
+
 def get_version(memory: Mapping[str, Any]) -> int:
     """Return the version of a memory's row as callers know it: the number of its facts."""
     return int(max(memory["text_version"], memory.get("touched", 0), memory.get("moved", 0))) + 1
@@ -360,6 +365,14 @@ class Queries(Protocol):
 
     async def token(self, sha256: str) -> TokenRow | None:
         """Return the valid API token with this hash."""
+        ...
+
+    async def all_clients(self, tenant: str) -> Sequence[ClientRow]:
+        """Return the valid clients of a tenant."""
+        ...
+
+    async def all_tokens(self, tenant: str) -> Sequence[TokenRow]:
+        """Return the valid API tokens of a tenant."""
         ...
 
     async def keys(self, identifier: str) -> Sequence[KeyRow]:

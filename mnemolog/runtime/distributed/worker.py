@@ -78,9 +78,9 @@ def run(settings: Settings, role: str) -> None:
     if role in {"retention", "all"}:
         hosted.append(RetainingRole(settings, watch))
     if settings.extract_url and role in {"extraction", "all"}:
-        from mnemolog.runtime.extraction.loop import ExtractingRole
+        from mnemolog.runtime.extraction.role import ExtractionRole
 
-        hosted.append(ExtractingRole(settings))
+        hosted.append(ExtractionRole(settings))
     if settings.health_port:
         hosted.append(Health(settings, chosen, watch.metrics))
     sequences = role in {"sequencer", "all"}

@@ -74,16 +74,13 @@ class Parts:
         places = [vectors(folder.vectors), core.not_scrubbed]
         held = RetentionPorts(core.propose, core.store, folder.usage(), tidy=partial(drop_forgotten, folder.vectors))
         self._beside = [HostedThread("mnemolog-retention", RetainingBeside(settings, held, now, watch.metrics, places))]
-        if settings.extract_url:
-            from mnemolog.runtime.extraction.loop import ExtractingLoop
-
-            self._beside.append(HostedThread("mnemolog-extraction", ExtractingLoop(settings, core.propose, core.store)))
         if counted is not None:
             self._beside.append(HostedThread("mnemolog-usage", Flushing(counted, DataFolder(settings).usage)))
         checking = SelfCheck(folder.connection, core.store, folder.path / "last-whole", now)
         self._beside.append(HostedThread("mnemolog-self-check", checking))
         self._asked = WaitingEmbedder(self.index.loading, settings.search_wait)
-        search = ScopedSearch(
+        open_search = partial(  # each event loop needs its own
+            ScopedSearch,
             core.store,
             self.index.loading,
             self._asked,
@@ -91,13 +88,19 @@ class Parts:
             wait=settings.search_wait,
             behind=self.index.behind,
         )
+        if settings.extract_url:
+            from mnemolog.runtime.extraction.loop import ExtractionLoop, build_learner
+
+            learner = build_learner(settings, core.propose, core.store, 1, open_search())
+            extraction = ExtractionLoop(settings, core.propose, core.store, learner)
+            self._beside.append(HostedThread("mnemolog-extraction", extraction))
         self._folder, self._signatory, self._checking = folder, signatory, checking
         self._backend = Backend(
             settings=settings,
             deployment=DataFolder(settings),
             store=core.store,
             propose=propose_each(core.submit),
-            search=WatchedSearch(search, watch.metrics),
+            search=WatchedSearch(open_search(), watch.metrics),
             embedder=self._asked,
             ready=self._check_readiness,
             recorder=counted,

@@ -5,106 +5,82 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable, Iterable
 
-from mnemolog.domain.codec import Envelope
+from mnemolog.domain.ports.search import Mode, Search
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.domain.values.outcomes import Outcome
-from mnemolog.domain.values.topics import FACTS
+from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
-from mnemolog.runtime.extraction.endpoint import asking
+from mnemolog.runtime.extraction.endpoint import open_reader
+from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.threads import until_stopped
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.workers.extraction.extractor import Extracting
-from mnemolog.workers.retention.sweeper import Propose
-
-if TYPE_CHECKING:
-    from mnemolog.runtime.distributed.connection import Connected
-    from mnemolog.workers.hosting.assignment import Assignment
+from mnemolog.service.bus import CommandBus, Propose
+from mnemolog.service.idle_learning import IdleLearning
+from mnemolog.service.learner import Learner
+from mnemolog.service.token_budget import TokenBudget
+from mnemolog.workers.extraction.extractor import SessionExtractor
 
 _log = logging.getLogger(__name__)
 _PAUSE = 5.0
 
 
-class ExtractingLoop:
-    """Looks every few seconds for sessions that are due for extraction. A host calls `run`, and `stop` to end it."""
+def build_learner(
+    settings: Settings, propose: Propose, store: Store, partitions: int, search: Search, mode: Mode = "both"
+) -> Learner:
+    """Return a learner for the event loop that `search` belongs to. `mode` is how it finds similar memories."""
+    return Learner(
+        reader=open_reader(settings),
+        budget=TokenBudget(Provenance(store, partitions), now, settings.learn_tokens),
+        bus=CommandBus(propose, secrets.token_bytes),
+        queries=StoreQueries(store, partitions),
+        search=search,
+        mode=mode,
+        replaces=settings.learn_replaces,
+    )
+
+
+class ExtractionLoop:
+    """Looks every few seconds for due sessions and idle conversations. A host calls `run`, and `stop` to end it.
+
+    `share` returns this worker's present partitions.
+    """
 
     def __init__(
         self,
         settings: Settings,
         propose: Propose,
         store: Store,
+        learner: Learner,
         partitions: int = 1,
-        share: Callable[[], Iterable[int]] | None = None,
+        share: Callable[[], Iterable[int]] = lambda: [0],
     ) -> None:
-        """`propose` sends commands, `store` has the views.
-
-        `share` returns this worker's present partitions; without it, it has all.
-        """
-        due, queries = StoreDue(store, partitions), StoreQueries(store, partitions)
-        self._extracting = Extracting(due, queries, propose, asking(settings), secrets.token_bytes)
-        self._share = share
+        due = StoreDue(store, partitions)
+        self._sessions = SessionExtractor(due, learner.queries, propose, learner.reader, secrets.token_bytes)
+        self._conversations = IdleLearning(learner, Provenance(store, partitions), now, settings.learn_after)
+        self._idle, self._share = settings.learn_after, share
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
-        """Work until stopped. A session that is in progress then is extracted again later."""
-        await until_stopped(self._forever(), self._stopping)
+        """Work until stopped. What is in progress then is read again later."""
+        await until_stopped(self._work(), self._stopping)
 
     async def stop(self) -> None:
         """Make `run` return soon."""
         self._stopping.set()
 
-    async def _forever(self) -> None:
+    async def _work(self) -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._repeat(self._sessions.extract_due, _PAUSE))
+            if self._idle:
+                group.create_task(self._repeat(self._conversations.learn_due, min(_PAUSE, self._idle)))
+
+    async def _repeat(self, job: Callable[[Iterable[int]], Awaitable[object]], pause: float) -> None:
         while True:
             try:
-                if done := await self._extracting.look(self._share and self._share()):
-                    _log.info("the memories of %d sessions are extracted", done)
+                await job(self._share())
             except (MnemologError, OSError) as error:
                 _log.warning("extraction waits: %s", error)
-            await asyncio.sleep(_PAUSE)
-
-
-class ExtractingRole:
-    """The loop on Kafka and Redis. The workers share the partitions, so each session is read by one worker.
-
-    A host calls `run`, and `stop` to end it.
-    """
-
-    def __init__(self, settings: Settings) -> None:
-        """Does not connect yet."""
-        from mnemolog.runtime.distributed.clients import cluster
-        from mnemolog.runtime.distributed.connection import Connected
-        from mnemolog.workers.hosting.assignment import Assignment
-
-        self._held: Connected = Connected(settings)
-        self._assignment: Assignment = Assignment(cluster(settings).following(), FACTS, "extraction", _holding)
-        self._loop = ExtractingLoop(settings, self._propose, self._held.store, self._held.partitions, self._share)
-
-    async def run(self) -> None:
-        """Connect as soon as Kafka is available, and work until stopped."""
-        try:
-            await self._held.persist()
-            async with asyncio.TaskGroup() as group:
-                group.create_task(self._assignment.run())
-                await self._loop.run()
-                await self._assignment.stop()
-        finally:
-            await self._held.close()
-
-    async def stop(self) -> None:
-        """Make `run` return soon."""
-        await self._loop.stop()
-
-    def _share(self) -> Iterable[int]:
-        return sorted(self._assignment.partitions)
-
-    async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
-        return await asyncio.gather(*map(self._held.commands.submit, envelopes))
-
-
-async def _holding(_: int) -> None:
-    """Keep a partition, until it goes to another worker."""
-    await asyncio.Event().wait()
+            await asyncio.sleep(pause)

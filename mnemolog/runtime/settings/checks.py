@@ -37,6 +37,9 @@ _ORIGIN = re.compile(r"\*|https?://[^\s/@?#*]+")
 _WAITS = ("write_wait", "search_wait", "oidc_pause", "extract_wait")
 _YEAR_HOURS = 8_760
 _LEAST = {
+    "extract_piece": 1_000,
+    "learn_after": 0,
+    "learn_tokens": 0,
     "token_seconds": 1,
     "command_days": 1,
     "retention_rate": 1,
@@ -196,8 +199,8 @@ def _extraction(settings: Settings) -> Iterator[str]:
     if settings.extract_url and not _is_url(settings.extract_url, "http", "https"):
         yield f"MNEMOLOG_EXTRACT_URL must be a URL like http://127.0.0.1:11434/v1, not {settings.extract_url!r}"
     if settings.extract_url and not settings.extract_model:
-        yield "MNEMOLOG_EXTRACT_URL needs MNEMOLOG_EXTRACT_MODEL: the model to ask where a memory space names none"
-    for name in ("extract_key", "extract_model"):
+        yield "MNEMOLOG_EXTRACT_URL needs MNEMOLOG_EXTRACT_MODEL: the name of the model to ask"
+    for name in ("extract_key", "extract_model", "learn_after"):
         if getattr(settings, name) and not settings.extract_url:
             yield f"{variable(name)} is set, but MNEMOLOG_EXTRACT_URL names no server"
 

@@ -85,16 +85,20 @@ class Settings:
     command_hours: Annotated[
         float, "hours after which the retention worker deletes decided commands from Kafka; 0 leaves it to the topic"
     ] = 0.0
-    grace_days: Annotated[int, "days for which soft-deleted data is kept before it is erased"] = 30
+    grace_days: Annotated[int, "days for which soft-deleted and retired data is kept before it is erased"] = 30
     retention_at: Annotated[str, "the time of the nightly retention sweep, HH:MM"] = "02:00"
     retention_zone: Annotated[str, "the time zone of retention_at, such as UTC or Europe/Berlin"] = "UTC"
     retention_rate: Annotated[int, "the most deletions per second by retention"] = 10_000
     extract_url: Annotated[
-        str, "the URL of a language model that extracts memories from sessions: OpenAI's protocol, up to /v1"
+        str, "the URL of a language model that learns from conversations and sessions: OpenAI's protocol, up to /v1"
     ] = ""
     extract_key: Annotated[str, "the API key for it, if it requires one"] = field(default="", repr=False)
-    extract_model: Annotated[str, "the model to use if a memory space names none"] = ""
+    extract_model: Annotated[str, "the model to ask, unless a memory space names another"] = ""
     extract_wait: Annotated[float, "seconds that an answer of that model may take"] = 120.0
+    extract_piece: Annotated[int, "bytes of text that the model reads at once; it needs 1,500 tokens more"] = 6_000
+    learn_after: Annotated[int, "idle seconds after which a conversation is learned from; 0 for never"] = 0
+    learn_replaces: Annotated[bool, "let the model retire learned memories that a new one outdates"] = True
+    learn_tokens: Annotated[int, "the most tokens that learning may cost a tenant in a day; 0 for any"] = 2_000_000
     runtime: Annotated[str, "what the server runs on: embedded, or kafka (the distributed runtime)"] = "embedded"
     token_key: Annotated[
         str, "the key that signs access tokens, at least 32 bytes in hex; the same for every gateway"
@@ -218,6 +222,7 @@ class Settings:
         """Return the settings that decisions depend on."""
         return Rules(
             never_allowed=self.never,
+            learning=self.learn_after > 0,
             grace=self.grace_days * 86_400,
             signers=_listed(self.signed_tenants),
             authorities=_listed(self.authorities.lower()),

@@ -12,6 +12,7 @@ from typing import Any
 import httpx
 
 from mnemolog.domain.aggregates import maintenance, memory, message, policy, session_commands, space
+from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireMemory
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.erasure import owner, ranges
 from mnemolog.domain.integrity import canonical_json
@@ -44,10 +45,12 @@ from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.schema import Json, sent
 from mnemolog.gateway import Gateway, GatewaySettings, create_app
 from mnemolog.gateway.auth.rate_limit import Limits
+from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.stores.matching import said
 from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.ports import Ports
 from mnemolog.service.services import Services
+from tests.doubles.store import MemoryStore
 from tests.doubles.usage import MemoryUsage
 
 KEY = b"k" * 32
@@ -137,6 +140,8 @@ class World:
                 kept: dict[str, Any] = {"agent": who.agent, "invoker": who.invoker, "content": part.content}
                 kept |= {"metadata": None if part.metadata is None else canonical_json.text(part.metadata)}
                 return self._put(envelope, "memory", new, {**kept, "updated": NOW, "text_version": 0})
+            case RetireMemory() | RestoreMemory():
+                return memory.missing()
             case memory.UpdateMemory(target=what, parts=(part,)):
                 fields = sent(part)
                 if "metadata" in fields:
@@ -396,6 +401,9 @@ class EmptyPast:
         """Return nothing."""
         return {"entries": [], "unknownStreams": 0}
 
+    async def read_memories(self, *_):
+        return {}
+
     async def state(self, *_: object) -> Json:
         """Return nothing."""
         return {"rows": [], "erased": []}
@@ -436,6 +444,7 @@ class Server:
         ports = Ports(
             bus=CommandBus(propose_each(lambda envelope: self.world.submit(envelope)), self._entropy),  # noqa: PLW0108 -- tests replace it
             queries=self.world,
+            provenance=Provenance(MemoryStore()),
             search=self.world,
             audits=audits or EmptyPast(),
             ready=self._check_readiness,

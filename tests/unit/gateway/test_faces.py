@@ -332,7 +332,7 @@ def test_every_example_of_the_document_is_accepted() -> None:
             continue
         path = re.sub(r"{sequence}", "0", re.sub(r"{(id|space|session)}", id_in(1), operation.path))
         response = Server(no_auth=True).send(operation.method, path, json=operation.example)
-        assert response.status_code in {operation.status, 404}, operation.path
+        assert response.status_code in {operation.status, 404} or "needs a language" in response.text, operation.path
 
 
 def test_the_page_needs_nobody() -> None:

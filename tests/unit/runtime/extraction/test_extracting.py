@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import secrets
 import time
 from collections.abc import Iterator, Sequence
 from http.server import BaseHTTPRequestHandler
@@ -20,17 +21,19 @@ from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
+from mnemolog.extraction import backoff
 from mnemolog.projections.queries import StoreQueries
+from mnemolog.projections.retention_index import StoreDue
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.log_loop import Embedded
-from mnemolog.runtime.extraction.loop import ExtractingLoop
+from mnemolog.runtime.extraction.endpoint import open_reader
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.workers.extraction.extractor import Extracting
+from mnemolog.workers.extraction.extractor import SessionExtractor
 from tests import models, wishes
 from tests.given import NOON
 
 pytestmark = pytest.mark.unit
-FACTS = [("Ann likes tea.", [0]), ("Ann lives in Oslo.", [0, 1])]
+FACTS = [("Ann likes tea.", [0]), ("Ann lives in Oslo.", [1])]
 OPTIONS = {"agentId": "planner", "metadata": {"source": "chat"}, "softDelete": False}
 
 
@@ -46,10 +49,11 @@ class Story:
         self._said = 0
         self.worker = self.new_worker()
 
-    def new_worker(self, propose: Any = None) -> Extracting:
+    def new_worker(self, propose: Any = None) -> SessionExtractor:
         """Return a worker that has just started."""
         settings = Settings(extract_url=self.model.url, extract_model="small", extract_key="secret", extract_wait=2)
-        return ExtractingLoop(settings, propose or self.core.propose, self.core.store)._extracting
+        due, reader = StoreDue(self.core.store), open_reader(settings)
+        return SessionExtractor(due, self.queries, propose or self.core.propose, reader, secrets.token_bytes)
 
     async def say(self, command: Command) -> str:
         """Have a command accepted; return the subject of its first fact."""
@@ -93,7 +97,7 @@ def test_what_a_model_finds_is_kept_with_the_events_that_it_comes_from(story: St
     async def told() -> None:
         space, session = await story.session()
         story.model.says = FACTS
-        assert await story.worker.look() == 1
+        assert await story.worker.extract_due([0]) == 1
         rows = await story.queries.memories("acme", Filter(agent="planner", invoker="p1"), 0, None)
         assert [(row["content"], json.loads(row["metadata"] or "")) for row in rows] == [
             (text, {"source": "chat", "space": space, "session": session, "events": events}) for text, events in FACTS
@@ -101,11 +105,11 @@ def test_what_a_model_finds_is_kept_with_the_events_that_it_comes_from(story: St
         ((headers, body),) = story.model.asked
         assert (headers["authorization"], body["model"]) == ("Bearer secret", "large")
         assert "Note food only." in body["messages"][0]["content"]
-        assert [json.loads(line) for line in body["messages"][1]["content"].splitlines()] == [
-            {"event": 0, "by": "p1", "text": "I like tea."},
-            {"event": 1, "by": "p1", "text": "In Oslo."},
+        assert [json.loads(line) for line in body["messages"][-1]["content"].splitlines()] == [
+            {"event": 0, "by": "user", "name": "p1", "text": "I like tea."},
+            {"event": 1, "by": "user", "name": "p1", "text": "In Oslo."},
         ]
-        assert (await story.due(space), await story.worker.look(), len(story.model.asked)) == (0, 0, 1)
+        assert (await story.due(space), await story.worker.extract_due([0]), len(story.model.asked)) == (0, 0, 1)
         assert await story.queries.session("acme", space, session) is not None
 
     asyncio.run(told())
@@ -119,12 +123,15 @@ def test_a_long_session_is_read_in_pieces(story: Story) -> None:
         await story.say(wishes.append_events(space, session, wishes.event("x" * 15_000), wishes.event("y" * 15_000)))
 
         def tea(handler: BaseHTTPRequestHandler) -> None:
-            shown = json.loads(story.model.asked[-1][1]["messages"][1]["content"].splitlines()[0])["event"]
+            shown = json.loads(story.model.asked[-1][1]["messages"][-1]["content"].splitlines()[0])["event"]
             models.said(handler, json.dumps({"memories": [{"text": "Ann likes tea.", "events": [shown]}]}))
 
         story.model.says = tea
-        assert await story.worker.look() == 1
-        assert (len(story.model.asked), await story.texts()) == (2, ["Ann likes tea."])
+        assert await story.worker.extract_due([0]) == 1
+        assert await story.texts() == ["Ann likes tea."]
+        assert max(map(len, story.model.questions)) <= 6_000
+        shown = [json.loads(line)["text"] for piece in story.model.questions for line in piece.splitlines()]
+        assert "".join(shown) == "I like tea.In Oslo." + "x" * 15_000 + "y" * 15_000
         assert await story.queries.session("acme", space, session) is None
 
     asyncio.run(told())
@@ -154,10 +161,6 @@ WRONG: dict[str, models.Reply] = {
     "speaks otherwise": lambda handler: models.written(handler, 200, b'{"choices": []}'),
     "says nothing": babbles(None),
     "chats": babbles("Sure! Ann seems nice."),
-    "makes events up": babbles(
-        '{"memories": [{"text": "Ann likes tea.", "events": [0]}, {"text": "x", "events": [7]}]}'
-    ),
-    "names no events": babbles('{"memories": [{"text": "Ann likes tea.", "events": []}]}'),
     "does not end": babbles('{"memories": [{"text": "Ann likes tea.", "events": [0]}, {"te'),
 }
 
@@ -169,10 +172,13 @@ def test_a_model_that_does_not_do_its_work_loses_and_doubles_nothing(story: Stor
     async def told() -> None:
         space, _ = await story.session()
         story.model.says = WRONG[how]
-        assert (await story.worker.look(), await story.worker.look(), len(story.model.asked)) == (0, 0, 1)
+        assert await story.worker.extract_due([0]) == 0
+        asked = len(story.model.asked)
+        assert await story.worker.extract_due([0]) == 0
+        assert len(story.model.asked) == asked <= 3
         assert (await story.texts(), await story.due(space)) == ([], 1)
         story.model.says = FACTS
-        assert await story.new_worker().look() == 1
+        assert await story.new_worker().extract_due([0]) == 1
         assert await story.texts() == [text for text, _ in FACTS]
 
     asyncio.run(told())
@@ -184,7 +190,7 @@ def test_a_try_that_was_cut_short_is_replaced_by_the_next(story: Story, after: i
 
     async def told() -> None:
         await story.session()
-        story.model.says = [*FACTS, ("Ann is tall.", [1])]
+        story.model.says = [*FACTS, ("Ann loves Oslo.", [1])]
         left = after
 
         async def dies(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
@@ -194,10 +200,10 @@ def test_a_try_that_was_cut_short_is_replaced_by_the_next(story: Story, after: i
                 raise Unavailable("killed")  # noqa: EM101 -- nobody reads it
             return await story.core.propose(envelopes)
 
-        assert await story.new_worker(dies).look() == 0
+        assert await story.new_worker(dies).extract_due([0]) == 0
         assert len(await story.texts()) == after
         story.model.says = [("Ann drinks tea in Oslo.", [0, 1])]
-        assert await story.new_worker().look() == 1
+        assert await story.new_worker().extract_due([0]) == 1
         assert await story.texts() == ["Ann drinks tea in Oslo."]
 
     asyncio.run(told())
@@ -208,7 +214,7 @@ def test_two_workers_keep_the_findings_of_one(story: Story) -> None:
 
     async def told() -> None:
         await story.session()
-        answers = [FACTS, [("Ann drinks tea.", [0]), ("Ann is from Oslo.", [1]), ("Ann is tall.", [1])]]
+        answers = [FACTS, [("Ann drinks tea.", [0]), ("Ann is from Oslo.", [1]), ("Ann loves Oslo.", [1])]]
 
         def one_each(handler: BaseHTTPRequestHandler) -> None:
             mine = answers[len(story.model.asked) % 2]
@@ -217,7 +223,10 @@ def test_two_workers_keep_the_findings_of_one(story: Story) -> None:
             models.said(handler, json.dumps({"memories": [{"text": text, "events": of} for text, of in mine]}))
 
         story.model.says = one_each
-        assert sorted(await asyncio.gather(story.worker.look(), story.new_worker().look())) == [0, 1]
+        assert sorted(await asyncio.gather(story.worker.extract_due([0]), story.new_worker().extract_due([0]))) == [
+            0,
+            1,
+        ]
         assert await story.texts() in [[text for text, _ in answer] for answer in answers]
 
     asyncio.run(told())
@@ -233,7 +242,49 @@ def test_nothing_is_kept_of_a_session_that_is_deleted_meanwhile(story: Story) ->
         story.model.before = lambda: asyncio.run_coroutine_threadsafe(
             story.say(wishes.delete_session(space, session)), loop
         ).result()  # type: ignore[assignment] # nobody reads it
-        assert await story.worker.look() == 0
+        assert await story.worker.extract_due([0]) == 0
         assert await story.texts() == []
 
     asyncio.run(told())
+
+
+@pytest.mark.parametrize("when", ["the model answers", "memories are written"])
+@pytest.mark.parametrize("what", ["appended", "changed"])
+def test_no_event_is_hidden_that_the_model_has_not_seen(story, when, what):
+    async def run():
+        space, session = await story.session(softDelete=True)
+        late = [
+            wishes.append_events(space, session, wishes.event("I hate peanuts."))
+            if what == "appended"
+            else wishes.update_events(space, session, wishes.change(1, "I hate peanuts."))
+        ]
+
+        async def propose(envelopes):
+            if late:
+                await story.say(late.pop())
+            return await story.core.propose(envelopes)
+
+        loop, worker = asyncio.get_running_loop(), story.new_worker(propose)
+        story.model.reset()
+        if when == "the model answers":
+            story.model.once(lambda: asyncio.run_coroutine_threadsafe(story.say(late.pop()), loop).result())
+        assert [await worker.extract_due([0]) for _ in range(2)] == [0, 1]
+        assert await story.texts() == ["Noted: I like tea.", "Noted: I hate peanuts."]
+        assert ("tea" in story.model.questions[1]) == (what == "changed")
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("how", "attempts"), [("chats", 3), ("hangs up", 5)])
+def test_attempts_end_and_no_piece_is_paid_twice(story, monkeypatch, how, attempts):
+    monkeypatch.setattr(backoff, "_FIRST", 0)
+
+    async def run():
+        space, session = await story.session(softDelete=True)
+        await story.say(wishes.append_events(space, session, wishes.event("z" * 5_900)))
+        story.model.says = lambda one: WRONG[how](one) if "zz" in str(one.body) else models.take_notes(one)
+        assert not any([await story.worker.extract_due([0]) for _ in range(9)])
+        assert len(story.model.asked) == 1 + attempts
+        assert (await story.texts(), await story.due(space)) == (["Noted: I like tea."], 1)
+
+    asyncio.run(run())

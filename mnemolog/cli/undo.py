@@ -1,0 +1,81 @@
+"""`mnemolog undo`: take back what a writer or a conversation has done."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from collections.abc import Iterator
+from dataclasses import fields
+from datetime import datetime
+from typing import Any
+
+from mnemolog.cli.connection import add_connection_options, memory_exists, open_memory
+from mnemolog.cli.terminal.moments import instant
+from mnemolog.cli.terminal.tables import harmless
+from mnemolog.client import NotFound, UndoAnswer, UndoChange, UndoConflict, Undone
+from mnemolog.domain.values.times import to_text
+from mnemolog.runtime.settings.settings import Settings
+
+_WIDTH = 80
+
+
+def add_undo(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog undo`."""
+    parser.add_argument("--writer", metavar="ACTOR", help="what this actor of the history wrote, such as token/ID")
+    parser.add_argument("--conversation", metavar="NAME", help="its messages, and what was learned or written in it")
+    parser.add_argument("--since", metavar="TIME", help="only from this time on")
+    parser.add_argument("--until", metavar="TIME", help="only up to this time")
+    parser.add_argument("--user", help="only this person's data")
+    parser.add_argument("--agent", help="only what this agent keeps")
+    parser.add_argument("--of", metavar="ID", help="reverse the earlier undo with this id")
+    parser.add_argument("--apply", action="store_true", help="do it; without this, only the plan is shown")
+    add_connection_options(parser)
+    parser.set_defaults(run=_run_undo)
+
+
+def _run_undo(settings: Settings, options: argparse.Namespace) -> int:
+    conditions = {name: getattr(options, name) for name in ("writer", "conversation", "user", "agent", "of")}
+    for name in ("since", "until"):
+        if (text := getattr(options, name)) is not None:
+            conditions[name] = to_text(instant(f"--{name}", text, until=name == "until"))
+    if not memory_exists(settings, options):
+        message = f"there is no memory in {settings.data}; name its folder with --data, or a server with --to"
+        raise NotFound(message)
+    with open_memory(settings, options) as memory:
+        plan = memory.undo(**conditions)
+        undo = plan.apply() if options.apply else plan
+    if options.json:
+        sys.stdout.write(json.dumps({"applied": options.apply, **_to_json(undo)}, default=_to_json, indent=2) + "\n")
+    else:
+        sys.stdout.writelines(f"{harmless(line)}\n" for line in _format_undo(undo, applied=options.apply))
+    return 0
+
+
+def _to_json(value: Any) -> Any:
+    if isinstance(value, datetime):
+        return value.isoformat()
+    return {field.name: getattr(value, field.name) for field in fields(value) if field.compare}
+
+
+def _format_undo(undo: Undone, *, applied: bool) -> Iterator[str]:
+    sections = {
+        "Changes": [_format_item(one.action, one) for one in undo.changes],
+        "Left as they are": [_format_item(one.reason, one) for one in undo.conflicts],
+        "Answers that were given any of it": [_format_item(f"{one.created:%Y-%m-%d}", one) for one in undo.answers],
+    }
+    for title, lines in sections.items():
+        if lines:
+            yield from (f"{title}: {len(lines)}", *lines)
+    yield from (f"Warning: {warning}" for warning in undo.warnings)
+    if not undo.changes:
+        yield "There is nothing to undo."
+    elif applied:
+        yield f"Undone. To reverse it: mnemolog undo --of {undo.id} --apply"
+    else:
+        yield f"Nothing has changed yet. To do it, add: --until {undo.until.isoformat()} --apply"
+
+
+def _format_item(label: str, item: UndoChange | UndoConflict | UndoAnswer) -> str:
+    text, where = " ".join(item.text.split()), "/".join(filter(None, (item.user, item.conversation)))
+    return f"  {label:10}  {item.id}  {where}: {text[:_WIDTH]}{'…' * (len(text) > _WIDTH)}"

@@ -1,0 +1,94 @@
+"""Find the steps that take back some facts of one memory.
+
+Only what a caller meant counts: that a memory was replaced or has expired follows from other things. Facts are taken
+back newest first, each only if the memory still is as that fact left it. So a repeated undo finds nothing to do, and
+the writes of several callers can be undone one after another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryRestored, MemoryRetired, MemoryUpdated
+from mnemolog.domain.aggregates.undo import SetStanding, SetText, Standing
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.schema import Json, Payload, nonempty, sent
+
+
+class _Text(NamedTuple):
+    content: str = ""
+    metadata: Json | None = None
+    expires: str | None = None
+    original: bool = False
+
+
+class _Meant(NamedTuple):
+    """A memory as its writers meant it. Before its first fact it is as good as undone."""
+
+    text: _Text = _Text()
+    standing: Standing = "undone"
+
+    def equals(self, other: _Meant) -> bool:
+        return self == other or self.standing == other.standing == "undone"
+
+
+class Reversal(NamedTuple):
+    """`conflict`: others have written since, so not all is taken back. `versions` show what the facts have written."""
+
+    steps: Sequence[SetText | SetStanding]
+    conflict: bool
+    versions: frozenset[int]
+
+
+def reverse(facts: Sequence[Fact], selected: Callable[[Fact], bool]) -> Reversal:
+    """Take back the `selected` ones of all facts of a memory."""
+    now, overwritten, tainted = _Meant(), False, False
+    writes: list[tuple[_Meant, _Meant]] = []
+    versions = set()
+    for fact in facts:
+        if (after := _apply(now, fact.payload)) is not None:
+            if mine := selected(fact):
+                writes.append((now, after))
+            overwritten = not mine and not getattr(fact.payload, "undo", None)
+            if not isinstance(fact.payload, MemoryRetired):
+                tainted = mine or (tainted and after.text.content == now.text.content)
+            now = after
+        if tainted:
+            versions.add(fact.version + 1)
+    target = now
+    for before, written in () if overwritten else reversed(writes):
+        target = before if target.equals(written) else target
+    conflict = bool(writes) and not target.equals(writes[0][0])
+    return Reversal(_make_steps(facts, now, target), conflict, frozenset(versions))
+
+
+def _apply(meant: _Meant, payload: Payload) -> _Meant | None:
+    """Return the memory after a fact; None if no caller meant that fact."""
+    match payload:
+        case MemoryAdded():
+            return _Meant(_Text(payload.content, payload.metadata, payload.expires, bool(payload.learned)), "current")
+        case MemoryUpdated():
+            fields = {name: value for name, value in sent(payload).items() if name in _Text._fields}
+            return meant._replace(text=meant.text._replace(**fields | {"original": payload.original}))
+        case MemoryRetired(why="removed" | "undone" as why, by=None):
+            return meant._replace(standing=why)
+        case MemoryRestored(instead_of=None):
+            text = meant.text if payload.expires else meant.text._replace(expires=None)
+            return _Meant(text, "kept" if payload.kept else "current")
+        case _:
+            return None
+
+
+def _make_steps(facts: Sequence[Fact], now: _Meant, target: _Meant) -> list[SetText | SetStanding]:
+    identifier, version = facts[-1].subject, facts[-1].version + 1
+    steps: list[SetText | SetStanding] = []
+    if target.standing != "undone" and target.text != now.text:
+        content, metadata, expires, original = target.text
+        rare = nonempty(expires=expires, original=original)
+        steps.append(SetText(memory=identifier, expected=version, content=content, metadata=metadata, **rare))
+    moves = [fact.payload for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
+    # A retired memory that gets an earlier text and expiry is placed anew: it may have expired only by the later one.
+    if target.standing != now.standing or (steps and moves and isinstance(moves[-1], MemoryRetired)):
+        steps.append(SetStanding(memory=identifier, expected=version, standing=target.standing))
+    return steps

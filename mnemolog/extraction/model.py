@@ -1,0 +1,99 @@
+"""The port to a language model, and how to get a valid answer from it in a bounded number of attempts."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.schema import Json
+
+ATTEMPTS = 3
+"""Invalid answers to one question."""
+INTERRUPTIONS = 5
+"""Tries of one piece that may have cost tokens, but ended without an answer."""
+_JSON_STARTS = 20
+T = TypeVar("T")
+
+
+class ModelUnavailable(MnemologError):
+    """The endpoint gave no answer. `counts`: it may have worked on the request, or may never accept it."""
+
+    def __init__(self, reason: str, *, counts: bool = False, retry_after: float = 0.0) -> None:
+        super().__init__(reason)
+        self.counts, self.retry_after = counts, retry_after
+
+
+class InvalidAnswer(MnemologError):
+    """The model's answer is not what was asked for. The text never quotes it."""
+
+
+class WindowExceeded(InvalidAnswer):
+    """The prompt is longer than the model's window."""
+
+
+class Prompt(NamedTuple):
+    """Instructions, examples as pairs of question and answer, the question, and the JSON schema of the answer."""
+
+    instructions: str
+    examples: Sequence[tuple[str, str]]
+    question: str
+    schema: Json
+
+
+@dataclass(slots=True)
+class Meter:
+    """The tokens spent so far, also by requests that failed."""
+
+    tokens: int = 0
+
+
+class LanguageModel(Protocol):
+    """An endpoint with models."""
+
+    async def complete(self, model: str, prompt: Prompt, meter: Meter, *, vary: bool) -> str:
+        """Return the answer; with `vary`, not the likeliest one. Raises ModelUnavailable, InvalidAnswer."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Reader:
+    """One model of an endpoint. `piece` is how many bytes of text it is given at once."""
+
+    endpoint: LanguageModel
+    model: str
+    piece: int
+
+    async def ask(self, prompt: Prompt, parse: Callable[[Any], T], meter: Meter) -> T:
+        """Return what `parse` makes of the first answer for which it raises no ValueError."""
+        for attempt in range(ATTEMPTS):
+            try:
+                return _find_json(await self.endpoint.complete(self.model, prompt, meter, vary=attempt > 0), parse)
+            except WindowExceeded:
+                raise
+            except InvalidAnswer as error:
+                last = error
+        raise last
+
+
+def _find_json(answer: str, parse: Callable[[Any], T]) -> T:
+    """Find the JSON object in an answer, behind a model's thoughts and among its polite words."""
+    if not answer.lstrip().startswith("{"):
+        answer = re.split(r"</think(?:ing)?>|\[/THINK]", answer, maxsplit=1)[-1]
+    unfinished = answer.lstrip().startswith(("<think", "[THINK]"))
+    for start in () if unfinished else islice(re.finditer("{", answer), _JSON_STARTS):
+        try:
+            return parse(json.JSONDecoder().raw_decode(answer, start.start())[0])
+        except (ValueError, RecursionError):
+            continue
+    message = "its answer is not the JSON that was asked for"
+    raise InvalidAnswer(message)
+
+
+def format_json(value: object) -> str:
+    """Return one line of a prompt. As JSON, nobody's text can pass for another line."""
+    return json.dumps(value, ensure_ascii=False)

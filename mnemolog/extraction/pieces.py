@@ -1,0 +1,62 @@
+"""Divide what was said into pieces that fit a model's window.
+
+Sizes are bytes of UTF-8, which follow the number of tokens across scripts far better than characters do.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import NamedTuple, TypeVar
+
+from mnemolog.extraction.model import format_json
+
+_NAME = 40
+T = TypeVar("T")
+
+
+class Line(NamedTuple):
+    """A message or event, or a part of one. `by` is "user" for the person, and `name` the speaker's own."""
+
+    number: int
+    by: str
+    text: str
+    name: str | None = None
+
+    def format(self) -> str:
+        """Return the line as the model sees it."""
+        name = {"name": self.name[:_NAME]} if self.name else {}
+        return format_json({"event": self.number, "by": self.by, **name, "text": self.text})
+
+    def measure(self) -> int:
+        """Return the size. A digit counts three times, because many tokenizers make a token of each."""
+        text = self.format()
+        return len(text.encode()) + 2 * sum(map(str.isdigit, text)) + 1
+
+
+def split_line(line: Line, size: int) -> Iterator[Line]:
+    """Yield a line in parts of at most this size, which end at a space where there is one."""
+    start = 0
+    while start < len(line.text):
+        part = line._replace(text=line.text[start : start + size])
+        while (length := part.measure()) > size and len(part.text) > 1:
+            part = part._replace(text=part.text[: max(1, len(part.text) * size // length)])
+        if start + len(part.text) < len(line.text):
+            ends = (part.text.rfind(mark, len(part.text) // 2) + 1 for mark in ("\n", ". ", "\u3002", " "))
+            part = part._replace(text=part.text[: next(filter(None, ends), None)])
+        yield part
+        start += len(part.text)
+
+
+def pack(items: Iterable[T], size: int, measure: Callable[[T], int]) -> Iterator[list[T]]:
+    """Yield the items in order, in lists of at most this size; a larger item by itself."""
+    piece: list[T] = []
+    used = 0
+    for item in items:
+        length = measure(item)
+        if piece and used + length > size:
+            yield piece
+            piece, used = [], 0
+        piece.append(item)
+        used += length
+    if piece:
+        yield piece

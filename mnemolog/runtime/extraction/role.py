@@ -1,0 +1,63 @@
+"""The extraction worker on Kafka and Redis. Workers share the partitions, so each text is read by one of them."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+from typing import Any, cast
+
+from mnemolog.domain.values.topics import FACTS
+from mnemolog.projections.search import ScopedSearch
+from mnemolog.runtime.bootstrap import NoIndex
+from mnemolog.runtime.distributed.clients import cluster
+from mnemolog.runtime.distributed.connection import Connected
+from mnemolog.runtime.extraction.loop import ExtractionLoop, build_learner
+from mnemolog.runtime.process.threads import until_stopped
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.bus import propose_each
+from mnemolog.workers.hosting.assignment import Assignment
+
+
+class ExtractionRole:
+    """A host calls `run`, and `stop` to end it."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings, self._held = settings, Connected(settings)
+        self._assignment = Assignment(cluster(settings).following(), FACTS, "extraction", _hold_partition)
+        self._stopping = asyncio.Event()
+
+    async def run(self) -> None:
+        """Connect as soon as Kafka is available, and work until stopped."""
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(self._held.close)
+            await self._held.persist()
+            loop = await self._open_loop(stack)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._assignment.run())
+                await until_stopped(loop.run(), self._stopping)
+                await self._assignment.stop()
+
+    async def stop(self) -> None:
+        """Make `run` return soon."""
+        self._stopping.set()
+
+    async def _open_loop(self, stack: AsyncExitStack) -> ExtractionLoop:
+        """Without a Qdrant server only gateways have vectors, so similar memories are found by their words."""
+        settings, store, partitions = self._settings, self._held.store, self._held.partitions
+        vectors = indexed = cast("Any", NoIndex())
+        if by_meaning := bool(settings.qdrant and settings.learn_after):
+            from mnemolog.runtime.distributed.qdrant import searching
+
+            index = await stack.enter_async_context(searching(settings))
+            vectors, indexed = index.loading, index.indexed
+        search = ScopedSearch(store, vectors, vectors, indexed, wait=settings.search_wait, partitions=partitions)
+        propose = propose_each(self._held.commands.submit)
+        learner = build_learner(settings, propose, store, partitions, search, "both" if by_meaning else "words")
+        return ExtractionLoop(
+            settings, propose, store, learner, partitions, lambda: sorted(self._assignment.partitions)
+        )
+
+
+async def _hold_partition(_: int) -> None:
+    """Keep a partition until it goes to another worker."""
+    await asyncio.Event().wait()

@@ -1,0 +1,66 @@
+"""Learn from conversations that have been idle for a while.
+
+Only marked messages are read: those that were written, and not imported, while `MNEMOLOG_LEARN_AFTER` was set.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable
+
+from mnemolog.domain.aggregates.message import Conversation
+from mnemolog.domain.ports.queries import Filter, MessageRow
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.times import SECOND
+from mnemolog.extraction.backoff import Backoff
+from mnemolog.projections.provenance import Provenance, WaitingConversation
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.errors import Failure, ServiceError
+from mnemolog.service.learner import Learner
+from mnemolog.service.paging import parse_cursor
+
+ACTOR = "operator/learning"
+_log = logging.getLogger(__name__)
+_PIECES = 10
+"""Of one conversation in a row, so that a long one does not hold up the others."""
+
+
+class IdleLearning:
+    """Learns after `idle` seconds without a new message."""
+
+    def __init__(self, learner: Learner, provenance: Provenance, clock: Callable[[], int], idle: float) -> None:
+        self._learner, self._provenance, self._clock, self._idle = learner, provenance, clock, int(idle * SECOND)
+        self._backoffs: dict[WaitingConversation, Backoff] = {}
+
+    async def learn_due(self, partitions: Iterable[int]) -> None:
+        """Learn from the idle conversations that are not resting. Raises Unavailable."""
+        before = self._clock() - self._idle
+        waiting = [talk for one in partitions for talk in await self._provenance.find_waiting(one, before)]
+        self._backoffs = {talk: self._backoffs.get(talk) or Backoff() for talk in waiting}
+        for talk, backoff in self._backoffs.items():
+            try:
+                if not backoff.resting:
+                    await self._learn(talk, before)
+            except ServiceError as error:
+                backoff.rest(error.retry_after or 0)
+                _log.warning("a conversation of %s waits for %d s: %s", talk.tenant, backoff.seconds, error)
+                if error.reason is Failure.AWAY:  # the others would fare no better now
+                    return
+            except Unavailable:
+                backoff.rest()
+                raise
+
+    async def _learn(self, talk: WaitingConversation, before: int) -> None:
+        newest = await self._learner.queries.latest_messages(talk.tenant, Filter(talk.agent, talk.user, talk.name), 1)
+        if not newest or newest[0]["created"] > before:
+            return
+        ctx, after = Context(Principal(talk.tenant, ACTOR)), None
+        target = Conversation(agent=talk.agent, invoker=talk.user, group=talk.name)
+        for _ in range(_PIECES):
+            learned = await self._learner.learn_piece(ctx, target, _is_waiting, after)
+            if (after := parse_cursor(learned.next)) is None:
+                return
+
+
+def _is_waiting(row: MessageRow) -> bool:
+    return "learn" in row and "piece" not in row

@@ -1,0 +1,72 @@
+"""Requests and results about undo."""
+
+from __future__ import annotations
+
+from typing import Literal, Self
+
+from pydantic import Field, model_validator
+
+from mnemolog.domain.values.schema import Id, Instant, Name
+from mnemolog.service.models import AnyAgent, Identifier, RequestModel, ResultModel, Timestamp, User
+
+Action = Literal["retire", "restore", "update", "withdraw", "reinstate"]
+
+
+class UndoRequest(RequestModel):
+    """What to take back: all writes that meet every given condition. Both times are those of the log, and inclusive."""
+
+    writer: Name | None = Field(default=None, description="an actor as histories name it, such as `token/ID`")
+    conversation: Identifier | None = None
+    since: Instant | None = None
+    until: Instant | None = None
+    user: User = None
+    agent: AnyAgent = None
+    of: Id | None = Field(default=None, description="the id of an earlier undo, to reverse it")
+
+    @model_validator(mode="after")
+    def _check_conditions(self) -> Self:
+        if (self.of is None) == (self.writer is None and self.conversation is None):
+            message = "name a writer, a conversation or both; or else, as `of`, an earlier undo"
+            raise ValueError(message)
+        return self
+
+
+class UndoItem(ResultModel):
+    """A memory or message, with the beginning of its text."""
+
+    id: str
+    text: str
+    user: str
+    agent: str
+    conversation: str | None
+
+
+class UndoChange(UndoItem):
+    """What happens to a memory, or (withdraw, reinstate) to a message. `before` is the text that `text` replaces."""
+
+    action: Action
+    before: str | None = None
+
+
+class UndoConflict(UndoItem):
+    """What is not taken back, or not all of it: somebody has changed it since, or another memory has its key."""
+
+    reason: Literal["changed", "key-taken"]
+
+
+class UndoAnswer(UndoItem):
+    """An answer, and the ids of those memories and messages that it was `given` and that the undo concerns."""
+
+    created: Timestamp
+    given: list[str]
+
+
+class UndoPlan(ResultModel):
+    """An undo, planned or done. To apply a plan, repeat its request with this `until`; `id` reverses it later."""
+
+    id: str
+    until: Timestamp
+    changes: list[UndoChange]
+    conflicts: list[UndoConflict]
+    answers: list[UndoAnswer]
+    warnings: list[str]

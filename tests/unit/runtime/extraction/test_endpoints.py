@@ -1,0 +1,127 @@
+"""A piece is read through endpoints that answer as real ones are reported to."""
+
+import asyncio
+import json
+import random
+
+import pytest
+
+from mnemolog.extraction.model import InvalidAnswer, Meter, ModelUnavailable, Reader
+from mnemolog.extraction.pieces import Line, split_line
+from mnemolog.extraction.reading import read_piece
+from mnemolog.runtime.extraction.endpoint import ChatEndpoint
+from tests import models
+
+pytestmark = pytest.mark.unit
+GOOD = '{"memories": ["Likes tea."]}'
+
+
+@pytest.fixture(scope="module")
+def served():
+    with models.serving() as model:
+        yield model
+
+
+@pytest.fixture
+def model(served):
+    return served.reset()
+
+
+@pytest.fixture
+def read(model):
+    reader = Reader(ChatEndpoint(model.url, "sk-secret", 60), "small", 6_000)
+
+    def read_lines(*texts):
+        lines = [Line(n, ("user", "assistant")[n % 2], text, "Ann") for n, text in enumerate(texts or ["I like tea."])]
+        return [one.text for one in asyncio.run(read_piece(reader, lines, Meter())) if not one.dropped]
+
+    return read_lines
+
+
+def refuse(model, when, error, status=400, **headers):
+    body = json.dumps({"error": error}).encode()
+    model.says = lambda one: models.written(one, status, body, **headers) if when(one.body) else models.take_notes(one)
+
+
+@pytest.mark.parametrize(
+    ("when", "error"),
+    [
+        (lambda body: "temperature" in body, {"param": "temperature", "code": "unsupported_value"}),
+        (lambda body: "max_tokens" in body, {"message": "not 'max_tokens', but 'max_completion_tokens'"}),
+        (lambda body: body["response_format"]["type"] == "json_schema", "this response_format is unavailable"),
+        (lambda body: "response_format" in body, "bad request"),
+    ],
+)
+def test_a_refused_option_is_not_sent_again(model, read, when, error):
+    refuse(model, when, error)
+    assert read() == ["Noted: I like tea."]
+    model.asked.clear()
+    assert (read(), len(model.asked)) == (["Noted: I like tea."], 1)
+
+
+def test_a_piece_is_halved_until_it_fits(model, read):
+    refuse(model, lambda body: len(body["messages"][-1]["content"]) > 1_500, {"type": "exceed_context_size_error"})
+    assert read("I like tea. " + "So. " * 1_400 + "I like rum.") == ["Noted: I like tea.", "Noted: I like rum."]
+    refuse(model.reset(), bool, {"code": "context_length_exceeded"})
+    with pytest.raises(InvalidAnswer, match="context_length_exceeded"):
+        read("So. " * 1_400)
+    assert len(model.asked) < 8
+
+
+def test_retry_after_is_obeyed_here_if_short_and_else_by_the_caller(model, read):
+    refuse(model, lambda _: len(model.asked) < 3, {}, 429, **{"retry-after": "Thu, 01 Jan 2026 00:00:00 GMT"})
+    assert read()
+    refuse(model.reset(), bool, {}, 429, **{"retry-after": "600"})
+    with pytest.raises(ModelUnavailable) as error:
+        read()
+    assert (error.value.retry_after, error.value.counts, len(model.asked)) == (600, False, 1)
+
+
+@pytest.mark.parametrize("message", ["unknown model", "flagged: I have a rare disease", "wrong key sk-secret"])
+def test_the_reason_is_told_but_neither_text_nor_key(model, read, message):
+    refuse(model, bool, {"code": "denied", "param": "model", "message": message}, 403)
+    with pytest.raises(ModelUnavailable, match="403, code: denied, param: model") as error:
+        read("I have a rare disease.")
+    assert (message in str(error.value)) == (message == "unknown model")
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        f'<think>Perhaps {{"memories": ["Hates tea."]}}?</think>{GOOD}',
+        f"In the form {{…}}:\n```json\n{GOOD}\n```\nAnything {{else}}?",
+        [{"type": "thinking"}, {"type": "text", "text": GOOD}],
+        '{"memories": [{"text": "Likes tea."}, " ", "Likes  tea."]}',
+    ],
+)
+def test_the_answer_is_found_in_what_surrounds_it(model, read, content):
+    model.says = lambda one: models.said(one, content)
+    assert read() == ["Likes tea."]
+
+
+def test_a_model_that_thinks_gets_more_tokens(model, read):
+    model.says = lambda one: models.said(one, *((GOOD,) if one.body["max_tokens"] > 4_000 else (None, "length")))
+    assert read() == ["Likes tea."]
+
+
+@pytest.mark.parametrize(
+    ("text", "kept", "dropped"),
+    [
+        ("I am eating and I play chess.", "Plays chess.", ["The user plays the theremin.", "Ann is in a meeting."]),
+        ("The user Ann, that is me, likes tea.", "Likes tea.", ["The user's name: Ann.", "The user owns a yacht."]),
+        ("Ich habe zwei Katzen.", "Ann hält eine Katze.", ["Ann wohnt in Köln."]),
+        ("我对花生过敏。", "用户吃了花生会不舒服。", ["用户住在北京。"]),
+    ],
+)
+def test_only_what_the_person_said_is_kept(model, read, text, kept, dropped):
+    model.says = [(sentence, []) for sentence in (*dropped, kept, kept * 100)]
+    assert read(text, "You own a yacht.") == [kept]
+
+
+def test_splitting_keeps_every_character_within_the_size():
+    dice = random.Random(0)
+    for alphabet in ("ab. \n", '"\\\0', "中。🙂", "0123", "a中 7"):
+        text = "".join(dice.choices(alphabet, k=9_000))
+        parts = list(split_line(Line(7, "user", text, "Ann"), 1_000))
+        assert "".join(part.text for part in parts) == text
+        assert max(map(Line.measure, parts)) <= 1_000
