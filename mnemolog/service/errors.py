@@ -136,8 +136,7 @@ def field_errors(error: ValidationError, at: Sequence[str | int], names: Mapping
     """Return the mistakes that pydantic found, without the caller's input. `names` gives the fields' public names."""
     fields = []
     for one in error.errors(include_url=False, include_input=False, include_context=False)[:_MAX_FIELDS]:
-        first, *rest = one["loc"] or ("",)
-        loc = [*at, *([names.get(str(first), first)] if first != "" else []), *rest]
+        loc = [*at, *(names.get(str(first), first) for first in one["loc"][:1]), *one["loc"][1:]]
         message = one["msg"].removeprefix("Value error, ")
         if not one["loc"]:  # a rule about several fields names them in its text
             message = re.sub(r"\w+", lambda word: names.get(word[0], word[0]), message)

@@ -146,6 +146,8 @@ def test_every_example_of_the_document_is_accepted(server: Server, tenant: str, 
                 if "application/json" not in content:
                     continue
                 named = ids | {"id": ids.get("messages" if "messages" in path else "memories", "")}
+                if path.endswith("/retire"):  # it and `restore` expect the first versions of a memory
+                    ids["memories"] = named["id"] = http.post("/memories", {"user": "ann", "text": "x"}).json()["id"]
                 answer = http.send(method.upper(), path.format(**named), content["application/json"]["example"])
                 assert answer.is_success, (method, path, answer.text)
                 made = answer.json()
