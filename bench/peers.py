@@ -28,7 +28,7 @@ _LESS_IS_BETTER = {"searched"}
 
 def peers(path: Path) -> dict[str, float]:
     """Return each system's median over all rounds, and how many times as fast mnemolog is in the median round."""
-    python = _installed(Path(sys.prefix) / "peers")
+    python = install_peers()
     run = [str(python), "-m", "bench.side_by_side", str(path)]
     rounds = json.loads(subprocess.run(run, cwd=_ROOT, check=True, stdout=subprocess.PIPE).stdout)  # noqa: S603 -- our own
     return {
@@ -49,8 +49,9 @@ def compared(systems: Mapping[str, list[float]], *, less_is_better: bool) -> dic
     return found
 
 
-def _installed(where: Path) -> Path:
+def install_peers() -> Path:
     """Return the Python that has all of them; the first time, install them."""
+    where = Path(sys.prefix) / "peers"
     python, done = where / "bin" / "python", where / "packages"
     wanted = "\n".join(PACKAGES)
     if not done.exists() or done.read_text() != wanted:

@@ -21,6 +21,7 @@ from typing import Any, Protocol
 
 from bench.relevance.sets import memories
 from mnemolog import Memory
+from mnemolog.domain.ports.storage import Embedder
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
@@ -59,13 +60,15 @@ class _Mnemolog:
         return [hit.text for hit in found]
 
 
-def _vectors(embedder: OnnxEmbedder, texts: Sequence[str]) -> list[list[float]]:
+def _vectors(embedder: Embedder, texts: Sequence[str]) -> list[list[float]]:
     """Return vectors as lists of Python's numbers, as the others want them."""
     return [list(map(float, vector)) for vector in embedder.embed(texts)]
 
 
-class _Mem0:
-    def __init__(self, folder: Path, embedder: OnnxEmbedder) -> None:
+class Mem0Peer:
+    """mem0 without a language model."""
+
+    def __init__(self, folder: Path, embedder: Embedder) -> None:
         from mem0 import Memory as Mem0
 
         class Model:
@@ -85,15 +88,19 @@ class _Mem0:
         self._memory.embedding_model = Model()
 
     def add(self, text: str, user: str) -> None:
+        """Store a text."""
         self._memory.add(text, user_id=user, infer=False)
 
     def search(self, query: str, user: str) -> Sequence[str]:
+        """Return the first ten texts."""
         found = self._memory.search(query, top_k=_FIRST, filters={"user_id": user}, threshold=0.0)
         return [one["memory"] for one in found["results"]]
 
 
-class _Chroma:
-    def __init__(self, folder: Path, embedder: OnnxEmbedder) -> None:
+class ChromaPeer:
+    """A collection of chromadb."""
+
+    def __init__(self, folder: Path, embedder: Embedder) -> None:
         import chromadb
 
         client = chromadb.PersistentClient(str(folder), chromadb.Settings(anonymized_telemetry=False))
@@ -102,11 +109,13 @@ class _Chroma:
         self._count = 0
 
     def add(self, text: str, user: str) -> None:
+        """Store a text."""
         self._count += 1
         vectors: Any = self._embedder.embed([text])
         self._memories.add(str(self._count), vectors, {"user": user}, text)
 
     def search(self, query: str, user: str) -> Sequence[str]:
+        """Return the first ten texts."""
         vectors: Any = self._embedder.embed([query])
         found = self._memories.query(vectors, n_results=_FIRST, where={"user": user})["documents"] or [[]]
         return list(found[0])
@@ -115,7 +124,7 @@ class _Chroma:
 class _LangGraph:
     """Keeps nothing on disk. The store that does needs an extension of SQLite that not every Python can load."""
 
-    def __init__(self, embedder: OnnxEmbedder) -> None:
+    def __init__(self, embedder: Embedder) -> None:
         from langgraph.store.memory import InMemoryStore
 
         embed = partial(_vectors, embedder)
@@ -219,8 +228,8 @@ def main(path: Path) -> None:
             {
                 "mnemolog, in the process": _Mnemolog(here),
                 "mnemolog, HTTP": _Mnemolog(served),
-                "mem0": _Mem0(folders["mem0"], embedder),
-                "chromadb": _Chroma(folders["chroma"], embedder),
+                "mem0": Mem0Peer(folders["mem0"], embedder),
+                "chromadb": ChromaPeer(folders["chroma"], embedder),
                 "LangGraph's InMemoryStore": _LangGraph(embedder),
             }
         )

@@ -137,8 +137,8 @@ def score_date(table: MessageTable, query: str) -> Scores:
 
 
 def score_form(table: MessageTable, question: MessageQuestion) -> Scores:
-    """Count short messages less, and the assistant's, which repeat at length what the person has said."""
-    scores: Scores = WEIGHTS.length * np.log(np.minimum((table.length + 1) / WEIGHTS.full_length, 1))
+    """Count less what says little, what is long enough to match anything, and the assistant, who repeats the person."""
+    scores: Scores = -WEIGHTS.length * np.abs(np.log(np.clip(table.length, 1, WEIGHTS.longest) / WEIGHTS.best_length))
     return scores + WEIGHTS.assistant * table.by_assistant if question.prefer_user else scores
 
 

@@ -29,6 +29,11 @@ _OF_A_REPLY = 1_000
 _CHECKSUM = 4
 
 
+def cut_for_model(row: Row) -> str:
+    """Return the part of a message that is embedded."""
+    return embedded_part(label_text(row))[: _OF_A_REPLY if row["role"] == "ASSISTANT" else None]
+
+
 class MessageVectors:
     """The vectors of one model."""
 
@@ -62,8 +67,7 @@ class MessageVectors:
 
     async def _encode(self, rows: Sequence[Row]) -> Sequence[Encoding]:
         """Encode messages together; if that fails, one by one, so that no text blocks the others."""
-        texts = [embedded_part(label_text(row))[: _OF_A_REPLY if row["role"] == "ASSISTANT" else None] for row in rows]
-        steps, result = encode_in_steps(self._embedder, texts), None
+        steps, result = encode_in_steps(self._embedder, [cut_for_model(row) for row in rows]), None
         while result is None:
             result = await asyncio.get_running_loop().run_in_executor(self._thread, advance, steps)
         if not isinstance(result, Exception):

@@ -11,7 +11,7 @@ class Weights:
 
     # Memories and messages
     bm25_k1: float = 1.2
-    bm25_b: float = 0.6
+    bm25_b: float = 0.75
     rarity_power: float = 1.5
     stop_word: float = 0.02
     """What a stop word of the query counts, compared with another word that is as rare."""
@@ -29,9 +29,10 @@ class Weights:
     half_life_after: float = 4.0
     """Days in which the gain of a named date halves. People tell of things after they happened."""
     length: float = 0.3
-    full_length: int = 250
-    """Bytes from which a message no longer counts as short."""
-    assistant: float = -1.5
+    best_length: int = 250
+    longest: int = 4_000
+    """Bytes. A message loses `length` times the logarithm of how much shorter or longer it is than the best."""
+    assistant: float = -1.25
     conversation: float = 0.25
     """The share of its conversation's best score that each message gains."""
     full_priors: int = 100

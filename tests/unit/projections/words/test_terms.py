@@ -62,3 +62,42 @@ def test_rare_words_count_more_and_the_best_come_first() -> None:
     assert best(kept(texts).scores("my hat"), 1) == [1]
     assert best(kept([]).scores("my hat"), 9) == []
     assert best(kept([""]).scores("my hat"), 9) == []
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        ("C++", "C#", "C", "F#", "F*"),
+        ("3.11", "11.3", "3.1.1", "311", "3:11"),
+        ("10.0.0.1", "10.0.1.0", "1.0.0.10"),
+        ("2024-03-04", "2024-04-03"),
+        ("A+", "A-", "AB+", "AB-"),
+        ("-5", "+5", "5%", "$5", "€5", "5"),
+        (".NET", "net", "@net", "#net"),
+        ("☕", "❤", "🎉", "😢"),
+        ("ann@bob.org", "bob@ann.org"),
+    ],
+)
+def test_symbols_and_the_order_of_digits_tell_words_apart(names):
+    for form in ("Eve has {} now.", "Eve has {}.", "({}), says Eve"):
+        texts = kept([form.format(name) for name in names])
+        for place, name in enumerate(names):
+            scores = texts.scores(name)
+            assert scores[place] > max(*scores[:place], *scores[place + 1 :], 0), (form, name)
+
+
+@pytest.mark.parametrize(
+    ("marked", "bare"),
+    [
+        ("مُحَمَّد", "محمد"),
+        ("أحمـــد", "احمد"),
+        ("שָׁלוֹם", "שלום"),
+        ("ज़रूर", "जरूर"),
+        ("Donau\u00addampfer", "Donaudampfer"),
+        ("❤\ufe0f", "❤"),
+        ("Łódź Tromsø", "lodz tromso"),
+        ("٢٣٤", "234"),
+    ],
+)
+def test_optional_marks_are_ignored(marked, bare):
+    assert set(terms([marked])) == set(terms([bare])) != set()
