@@ -1,0 +1,202 @@
+"""When messages are embedded, where their vectors are, and what each stage of the ranking does."""
+
+import asyncio
+import threading
+
+import numpy as np
+import pytest
+
+from mnemolog.domain.ports.search import MessageQuestion
+from mnemolog.domain.ports.storage import Checkpoint, Scope
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.records import START
+from mnemolog.domain.values.times import from_text
+from mnemolog.domain.values.view_ops import Drop, Put, Rank
+from mnemolog.projections.embedding.encoding import Encoding, Tokens
+from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.recall.token_vectors import match_tokens, pack_tokens
+from mnemolog.projections.search import ScopedSearch
+from mnemolog.projections.views import keys
+from tests.doubles.store import MemoryStore
+
+pytestmark = pytest.mark.unit
+ANN = Scope("acme", "bot", "ann")
+
+
+class Model(HashingEmbedder):
+    """Has token vectors, remembers its texts, and can be held up or away."""
+
+    def __init__(self):
+        self.texts, self.away, self.gate = [], False, threading.Event()
+        self.gate.set()
+
+    def encode_in_steps(self, texts):
+        yield
+        self.texts += texts
+        if self.away:
+            raise Unavailable
+        if "poison" in texts:
+            raise ValueError
+        assert not texts or self.gate.wait(60)
+        words = [text.split() for text in texts]
+        tokens = [Tokens(list(map(hash, own)), own, np.array(self.embed(own))) for own in words]
+        return list(map(Encoding, self.embed(texts), tokens))
+
+
+class History:
+    def __init__(self, run):
+        self.run, self.store, self.offset = run, MemoryStore(), 0
+        self.restart()
+
+    def restart(self):
+        self.model = Model()
+        self.search = ScopedSearch(self.store, None, self.model, None, wait=60)
+
+    def write(self, *ops):
+        self.offset += 1
+        self.run(self.store.apply(0, self.offset - 1, ops, Checkpoint(self.offset, START)))
+
+    def say(self, text, scope=ANN, **fields):
+        n, key = self.offset, keys.message(scope.tenant, str(self.offset))
+        row = {"id": str(n), "agent": scope.agent, "invoker": scope.invoker, "group": str(n), "role": "USER"}
+        row |= {"content": text, "created": n, "number": n, "ordinal": n, **fields}
+        self.write(Put(key, row), Rank(key, "owner", keys.by_owner("messages", *scope), n))
+        return key
+
+    def fill(self, count=100, scope=ANN):
+        return [self.say(f"filler number {n}", scope) for n in range(count)]
+
+    def ask(self, query, **options):
+        return self.run(self.search.find_messages(ANN, MessageQuestion(query, **options)))
+
+    def find(self, query, **options):
+        self.until(lambda: not self.ask(query).waiting)
+        return [hit.message["content"] for hit in self.ask(query, **options).hits]
+
+    def until(self, condition):
+        for _ in range(6_000):
+            if condition():
+                return
+            self.run(asyncio.sleep(0.01))
+        raise AssertionError
+
+
+@pytest.fixture
+def history():
+    with asyncio.Runner() as runner:
+        yield History(runner.run)
+
+
+def test_the_first_search_answers_by_words_and_only_its_owner_is_embedded_once(history):
+    history.say("my daughter Mia")
+    history.fill()
+    history.say("of another tenant", ANN._replace(tenant="bolt"))
+    history.model.gate.clear()
+    hits, waiting = history.ask("daughter")
+    assert (hits[0].message["content"], waiting) == ("my daughter Mia", 101)
+    history.model.gate.set()
+    before = history.find("daughter")
+    assert len([text for text in history.model.texts if text != "daughter"]) == 101
+    history.restart()
+    assert history.ask("daughter").waiting == 0
+    assert history.find("daughter") == before
+    assert set(history.model.texts) == {"daughter"}
+
+
+def test_guarantee_7_a_message_that_is_erased_while_it_is_embedded_leaves_no_vector(history):
+    others, secret = history.fill(), history.say("my secret")
+    history.model.gate.clear()
+    history.ask("secret")
+    history.until(lambda: "my secret" in history.model.texts)
+    history.write(Drop(secret))
+    others.append(history.say("takes its place"))
+    history.model.gate.set()
+    assert "my secret" not in history.find("secret")
+    assert history.store.all_attachments[0].keys() == set(others)
+    kept = history.ask("secret place")
+    history.restart()
+    assert history.ask("secret place") == kept
+
+
+def test_erased_words_leave_the_cache_without_another_search(history, monkeypatch):
+    monkeypatch.setattr("mnemolog.projections.owner_cache._CHECK_SECONDS", 0.01)
+    monkeypatch.setattr("mnemolog.projections.owner_cache._IDLE_CHECKS", 10**9)
+    secret, cache = history.say("my secret"), history.search._messages._indexes
+    history.find("secret")
+    assert cache._size
+    history.write(Drop(secret))
+    history.until(lambda: not cache._entries and not cache._size)
+
+
+@pytest.mark.parametrize("cause", ["model", "rebuild", "damage"])
+def test_vectors_that_are_useless_are_made_again(history, cause):
+    key = history.say("green tea")
+    history.find("tea")
+    if cause == "rebuild":
+        history.store.all_attachments.clear()
+    else:
+        history.restart()
+    if cause == "model":
+        history.model.model = "other@1"
+    if cause == "damage":
+        history.store.all_attachments[0][key]["vector"] += b"!"
+    history.model.texts.clear()
+    assert history.find("tea") == ["green tea"]
+    assert history.model.texts.count("green tea") == 1
+
+
+def test_a_model_that_is_away_or_fails_on_one_text_stops_no_search(history):
+    history.say("poison")
+    history.say("green tea")
+    history.model.away = True
+    hits, waiting = history.ask("tea")
+    assert ([hit.message["content"] for hit in hits], waiting) == (["green tea"], 2)
+    history.model.away = False
+    assert history.find("tea") == ["green tea", "poison"]
+
+
+def test_withdrawn_messages_make_room_for_others(history):
+    for _ in range(50):
+        history.say("tea", withdrawn=True)
+    history.say("a teapot")
+    assert history.find("tea", limit=1) == ["a teapot"]
+
+
+def test_a_reply_is_found_by_its_question_but_not_across_conversations(history):
+    history.fill()
+    history.say("Which city is home now?", group="a", role="ASSISTANT")
+    history.say("Oslo", group="b")
+    history.say("Lisbon", group="a")
+    assert set(history.find("home city", limit=2)) == {"Which city is home now?", "Lisbon"}
+
+
+@pytest.mark.parametrize("others", [0, 10, 200])
+def test_the_only_message_with_a_rare_word_is_first_even_if_the_assistant_said_it(history, others):
+    history.fill(others)
+    history.say("I would like to read something new during the holidays", group="a")
+    history.say("Do you know Middlemarch ?", group="a", role="ASSISTANT")
+    history.say("No but that sounds like a good idea and I thank you", group="a")
+    assert history.find("Middlemarch", limit=1) == ["Do you know Middlemarch ?"]
+
+
+def test_speaker_date_and_role_decide_between_equal_texts(history):
+    history.fill()
+    history.say("went hiking", name="Ann Lee", said=from_text("2023-05-08"))
+    history.say("went hiking", name="Bob", said=from_text("2023-07-01"))
+    history.say("baked bread")
+    history.say("baked bread", role="ASSISTANT")
+    history.find("hiking")
+    for query in ("Ann's hiking", "hiking in May", "hiking on 7 May, 2023", "hiking 2023-05-08", "hiking May 8th"):
+        assert history.ask(query).hits[0].message["name"] == "Ann Lee", query
+    for query in ("hiking in July 2023", "Bob hiking on 30 February"):
+        assert history.ask(query).hits[0].message["name"] == "Bob", query
+    roles = [history.ask("bread", prefer_user=prefer).hits[0].message["role"] for prefer in (True, False)]
+    assert roles == ["USER", "ASSISTANT"]
+
+
+def test_packed_tokens_match_like_their_signs():
+    draw = np.random.default_rng(0)
+    query, *texts = (draw.normal(size=(count, 100)).astype(np.float32) for count in (30, 3, 0, 60, 60, 0))
+    packed = [pack_tokens(Tokens(range(len(text)), ["word"] * len(text), text)) for text in texts]
+    expected = [(np.sign(text) @ query.T).max(axis=0) / 10 if len(text) else np.zeros(30) for text in texts]
+    assert match_tokens(query, packed) == pytest.approx(np.array(expected), abs=1e-4)
