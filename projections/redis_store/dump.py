@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 
-from mnemolog.domain.ports.audit import StoredRow
+from mnemolog.domain.ports.audit import StoredIndex, StoredRow, digest_members
 from mnemolog.domain.ports.storage import NO_END, Checkpoint
-from mnemolog.domain.ports.stored_index import StoredIndex, digest_members
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.view_ops import Append
 from mnemolog.projections.redis_store.client import Client, Wire, keys_like

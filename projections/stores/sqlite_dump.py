@@ -6,9 +6,8 @@ import sqlite3
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from typing import Any
 
-from mnemolog.domain.ports.audit import StoredRow
+from mnemolog.domain.ports.audit import StoredIndex, StoredRow, digest_members
 from mnemolog.domain.ports.storage import Checkpoint
-from mnemolog.domain.ports.stored_index import StoredIndex, digest_members
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Append
 from mnemolog.projections.stores.sqlite_batch import list_number

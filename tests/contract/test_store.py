@@ -625,8 +625,10 @@ async def test_offsets_are_listed_once_and_read_by_range(store):
 @story
 async def test_ties_are_ordered_by_id(store):
     ids = [f"t/memory/{n:02x}0a0aff-0000-8000-8000-0000000000ff" for n in (0, 9, 10, 127, 128, 255)]
-    await write(store, *(op for key in reversed(ids) for op in (Put(key, {"id": key}), Rank(key, "f", "i", 255))))
-    assert await store.page(0, "i", after=(255, ids[1])) == [(255, key, {"id": key}) for key in ids[2:]]
+    index = '["memories","t"]'
+    for key in reversed(ids):
+        await write(store, Put(key, {"id": key[-36:]}), Rank(key, "f", index, 255))
+    assert await store.page(0, index, after=(255, ids[1])) == [(255, key, {"id": key[-36:]}) for key in ids[2:]]
 
 
 def whole(folder: Path) -> bytes:

@@ -23,12 +23,14 @@ from mnemolog.projections.redis_store import versions
 from mnemolog.projections.redis_store.client import Link, RedisCommand, Wire, connect
 from mnemolog.projections.redis_store.plan import Names
 from mnemolog.projections.redis_store.store import RedisStore
+from tests import wishes
 from tests.contract.test_store import at, story, write
 from tests.doubles.store import MemoryStore
 from tests.histories import Told
 from tests.redis_stores import Corner
 from tests.servers_redis import RedisServer, free_port
 from tests.simulation.clients import TENANTS
+from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.contract
 
@@ -564,3 +566,21 @@ async def test_an_idle_projector_notices_a_store_that_went_back(corner: Corner) 
         pass
     assert await store.reached(p) == Checkpoint(whole.offset, Position(*whole.position))
     await store.close()
+
+
+def test_a_message_of_100_characters_takes_1100_bytes_at_most(request):
+    """In conversations of ten, each of another person, by Redis' own count."""
+    line, server = Pipeline(), RedisServer("--appendonly", "no")
+    request.addfinalizer(server.remove)
+    line.say(*(wishes.add_messages(*["x" * 100] * 10, agent="assistant", invoker=f"user-{n}") for n in range(150)))
+
+    async def measure():
+        corner = Corner(server.url)
+        corner.app = "mnemolog"
+        await Projector(line.log, corner.store()).step()
+        full, _, empty = await corner.wire().ask(("INFO", "memory"), ("FLUSHALL",), ("INFO", "memory"))
+        await corner.close()
+        return [int(info.split(b"used_memory:")[1].split()[0]) for info in (full, empty)]
+
+    full, empty = asyncio.run(measure())
+    assert 100 < (full - empty) / 1_500 <= 1_100

@@ -5,7 +5,7 @@ Answers are JSON and contain only data of the tenant that asks.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
@@ -15,6 +15,7 @@ from mnemolog.domain.ports.storage import Checkpoint, Scope
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.view_ops import Append
 
 Places = Mapping[str, tuple[str, int]]
 
@@ -39,11 +40,17 @@ class StoredRow(NamedTuple):
 
 
 class StoredIndex(NamedTuple):
-    """An index as it is stored: its members as (score, key), and the size that is recorded for it."""
+    """An index as it is stored: the digest of its members, its recorded size, and whether its name can be found."""
 
     name: str
-    members: Sequence[tuple[int, str]]
+    digest: int
     size: int
+    listed: bool = True
+
+
+def digest_members(members: Iterable[tuple[int, str]]) -> int:
+    """Return a digest of (score, key) pairs, valid within this process. The digests of parts add up to the whole's."""
+    return sum(hash(f"{score} {key}") for score, key in members)
 
 
 class StoredViews(Protocol):
@@ -59,6 +66,10 @@ class StoredViews(Protocol):
 
     def indexes(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredIndex]:
         """Yield indexes with their members."""
+        ...
+
+    async def find_unlisted(self, partition: int, expected: Sequence[Append]) -> Sequence[str]:
+        """Return the names of the lists that lack some of these fact offsets."""
         ...
 
 

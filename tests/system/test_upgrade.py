@@ -1,0 +1,91 @@
+"""What an earlier release has written gives the same answers now. That release's own code runs, from git's history."""
+
+import io
+import shutil
+import subprocess
+import tarfile
+import uuid
+from pathlib import Path
+
+import pytest
+import redis
+
+from tests.servers_redis import RedisServer
+from tests.system.reading import list_reads, run, running, send, serving, store_ann, write
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+
+
+@pytest.fixture(scope="module", params=["fd3f048", "f761e94"])
+def release(request, tmp_path_factory):
+    command = ["git", "archive", request.param, "mnemolog", "producers", "projections", "workers"]
+    archive = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"this checkout lacks the commit {request.param}")
+    source = tmp_path_factory.mktemp("release")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(source, filter="data")
+    return source
+
+
+def record_answers(http):
+    lasting = [read for read in list_reads(**store_ann(http)) if "changes" not in read[1] and "preview" not in read[1]]
+    responses = [(read, send(http, *read)) for read in lasting]
+    answers = [(read, response.json()) for read, response in responses if response.is_success]
+    assert len(answers) > 15
+    return answers
+
+
+def without_new_fields(new, old):
+    if isinstance(new, dict) and isinstance(old, dict):
+        return {name: without_new_fields(new[name], old[name]) for name in new.keys() & old.keys()}
+    if isinstance(new, list) and isinstance(old, list) and len(new) == len(old):
+        return list(map(without_new_fields, new, old))
+    return pytest.approx(new) if isinstance(new, float) else new
+
+
+def check_answers(http, answers):
+    assert write(http, "GET", "/people")["items"][0]["messages"] == 3  # waits for all partitions
+    for read, old in answers:
+        assert without_new_fields(write(http, *read), old) == old, read
+    write(http, "POST", "/conversations/work/messages", {"user": "ann", "messages": [{"role": "user", "text": "more"}]})
+    assert [one["name"] for one in write(http, "GET", "/conversations?user=ann")["items"]] == ["work", "trip"]
+
+
+def test_a_folder_is_upgraded_by_whatever_opens_it(release, tmp_path):
+    data = tmp_path / "data"
+    people = ("people", "list", "--tenant", "local")
+    with serving(release, "--no-auth", data=data) as http:
+        with running(None, *people, data=data) as early:
+            assert early.wait() == 1, "the views of a running server are left alone"
+        answers = record_answers(http)
+    assert "ann" in run(None, *people, data=shutil.copytree(data, tmp_path / "copy", ignore=lambda *_: ["vectors"]))
+    with serving(None, "--no-auth", data=data) as http:
+        check_answers(http, answers)
+    assert "nothing differs" in run(None, "audit", "verify", data=data)
+
+
+@pytest.mark.parametrize(("release", "rebuild"), [("fd3f048", True), ("f761e94", False)], indirect=["release"])
+def test_redis_is_upgraded_by_projectors_or_by_a_rebuild(release, rebuild, kafka, tmp_path, request):
+    server = RedisServer()
+    request.addfinalizer(server.remove)
+    settings = {
+        "runtime": "kafka",
+        "kafka": kafka.servers,
+        "redis": server.url,
+        "partitions": 2,
+        "token_key": "5e" * 32,
+    }
+    settings |= {"topic_prefix": f"t{uuid.uuid4().hex[:8]}.", "data": tmp_path}
+    run(release, "topics", "create", **settings)
+    with running(release, "worker", "all", **settings), serving(release, "--no-auth", **settings) as http:
+        answers = record_answers(http)
+    with redis.Redis.from_url(server.url) as client:
+        assert {client.type(key) for key in client.keys("*}:r:*")} == {b"hash"}
+        run(None, "topics", "create", **settings)
+        if rebuild:
+            assert "version 2 is live" in run(None, "projections", "rebuild", **settings)
+        with running(None, "worker", "all", **settings), serving(None, "--no-auth", **settings) as http:
+            check_answers(http, answers)
+        assert {client.type(key) for key in client.keys("*}:r:*")} == {b"string"}
+    assert "nothing differs" in run(None, "audit", "verify", "--jobs", "1", **settings)
