@@ -77,10 +77,12 @@ class Connection:
 
     async def require_own(self, identifier: str) -> None:
         """Raise ToolError if a memory does not belong to this caller."""
-        entry = await self.send(requests.get(identifier)) if identifier.strip() else None
-        if entry is None or entry.agent != self.agent or self.user not in {None, entry.user}:
-            message = "there is no memory with this id"
-            raise ToolError(message)
+        if identifier.strip():
+            entry = await self.send(requests.get(identifier))
+            if entry.agent == self.agent and self.user in {None, entry.user}:
+                return
+        message = "there is no memory with this id"
+        raise ToolError(message)
 
 
 def _default_if_empty(default: object) -> BeforeValidator:
