@@ -211,17 +211,18 @@ class AsyncMemory:
 
     # ---- people ------------------------------------------------------------------------------------------------------
 
-    async def people(self) -> builtins.list[Person]:
-        """Return the users about whom there is data, by name."""
-        return await self._all(requests.people)
+    async def people(self, *, prefix: str | None = None) -> builtins.list[Person]:
+        """Return the users about whom there is data, by name; with `prefix`, those whose names begin so."""
+        return await self._all(lambda after: requests.people(after, prefix))
 
-    async def forget(self, *, user: Name) -> Forgotten:
+    async def forget(self, *, user: Name, idempotency_key: str | None = None) -> Forgotten:
         """Erase all data about a user, of all agents: memories, conversations, sessions, credentials.
 
         When this returns, the data is hidden, except for what others' legal holds keep: see `Forgotten.done`. In a
-        folder it is gone from all files by the end of `close`. Raises NotFound if there is none.
+        folder it is gone from all files by the end of `close`. Raises NotFound if there is none. A call with the same
+        `idempotency_key` returns the first erasure, and spares what is newer.
         """
-        return await self.send(requests.forget(user))
+        return await self.send(requests.forget(user, idempotency_key))
 
     # ---- conversations -----------------------------------------------------------------------------------------------
 

@@ -242,6 +242,10 @@ def add(
 ) -> ClientRequest[Entry]:
     """Add a memory."""
     request = make_request("memories.add", models.entry, text=text, metadata=metadata, **about)
+    return _set_key(request, idempotency_key)
+
+
+def _set_key(request: ClientRequest[T], idempotency_key: str | None) -> ClientRequest[T]:
     if idempotency_key is None:
         return request
     return replace(request, key=quote(format_name("idempotency_key", idempotency_key)))  # it becomes a header
@@ -315,14 +319,14 @@ def history(identifier: Name) -> ClientRequest[list[Version]]:
 # ---- people ----------------------------------------------------------------------------------------------------------
 
 
-def people(after: str | None) -> ClientRequest[Page[Person]]:
+def people(after: str | None, prefix: str | None = None) -> ClientRequest[Page[Person]]:
     """Return a page of users."""
-    return make_request("people.page", models.page(models.person), limit=PAGE, after=after)
+    return make_request("people.page", models.page(models.person), prefix=prefix, limit=PAGE, after=after)
 
 
-def forget(user: Name) -> ClientRequest[Forgotten]:
+def forget(user: Name, idempotency_key: str | None = None) -> ClientRequest[Forgotten]:
     """Erase a user."""
-    return make_request("people.erase", models.forgotten, user=user)
+    return _set_key(make_request("people.erase", models.forgotten, user=user), idempotency_key)
 
 
 # ---- conversations ---------------------------------------------------------------------------------------------------

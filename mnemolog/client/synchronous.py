@@ -210,17 +210,18 @@ class Memory:
 
     # ---- people ------------------------------------------------------------------------------------------------------
 
-    def people(self) -> builtins.list[Person]:
-        """Return the users about whom there is data, by name."""
-        return self._all(requests.people)
+    def people(self, *, prefix: str | None = None) -> builtins.list[Person]:
+        """Return the users about whom there is data, by name; with `prefix`, those whose names begin so."""
+        return self._all(lambda after: requests.people(after, prefix))
 
-    def forget(self, *, user: Name) -> Forgotten:
+    def forget(self, *, user: Name, idempotency_key: str | None = None) -> Forgotten:
         """Erase all data about a user, of all agents: memories, conversations, sessions, credentials.
 
         When this returns, the data is hidden, except for what others' legal holds keep: see `Forgotten.done`. In a
-        folder it is gone from all files by the end of `close`. Raises NotFound if there is none.
+        folder it is gone from all files by the end of `close`. Raises NotFound if there is none. A call with the same
+        `idempotency_key` returns the first erasure, and spares what is newer.
         """
-        return self.send(requests.forget(user))
+        return self.send(requests.forget(user, idempotency_key))
 
     # ---- conversations -----------------------------------------------------------------------------------------------
 

@@ -115,7 +115,33 @@ EXAMPLES: Mapping[str, Mapping[str, Any]] = {
     },
     "Utterance": {"id": _ID, "role": "user", "text": "Where is my order?", "metadata": {}, "created": _AT, "number": 0},
     "People": {"items": [{"user": "ada", "memories": 12, "messages": 40, "spaces": 1, "sessions": 3}], "next": None},
-    "PersonErased": {"id": _ID, "erased": {"agents": 1, "spaces": 1, "sessions": 1, "events": 0, "credentials": 1}},
+    "Held": {"user": "ada", "hold": {"reason": "case 2026-17", "created": _AT}},
+    "Person": {
+        "user": "ada",
+        "hold": None,
+        "agents": [{"agent": "planner", "memories": 12, "messages": 40}],
+        "spaces": [{"id": _ID, "description": "Planning", "created": _AT}],
+        "sessions": [],
+        "credentials": [{"kind": "token", "id": "tk-1", "created": _AT}],
+    },
+    "PersonCopy": {
+        "user": "ada",
+        "memories": [
+            {"id": _ID, "agent": "planner", "content": "Ada prefers dark mode.", "created": _AT, "earlier": _OLD}
+        ],
+        **{name: [] for name in ("messages", "spaces", "sessions", "credentials", "searches", "similar")},
+    },
+    "PersonErased": {
+        "id": _ID,
+        "erased": {"agents": 1, "spaces": 0, "sessions": 1, "events": 0, "credentials": 1},
+        "done": False,
+        "left": {"agents": 0, "spaces": 1, "sessions": 0, "events": 0, "credentials": 0},
+        "held": ["bob"],
+        "similar": ["memories.ada"],
+        "compared": True,
+    },
+    "ErasurePreview": {"kind": "owner", "asOf": _AT, "memories": 12, "messages": 40, "spaces": 0, "usageLogs": 3},
+    "Erasure": {"kind": "owner", "id": _ID},
 }
 """Examples for the schemas that are made from the models of `mnemolog.service`."""
 

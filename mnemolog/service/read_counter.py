@@ -6,6 +6,8 @@
 3. Memory is bounded: written records are dropped first, the oldest before others. If all are unwritten, new reads are
    not recorded, and their number is counted.
 4. The last use of each credential is written at most once a minute, and when the process stops.
+5. Reads that find nothing of a person who was just erased are counted without name and query: whoever checks that
+   somebody is gone must not store them again.
 """
 
 from __future__ import annotations
@@ -65,6 +67,8 @@ class Recorder:
         self._rolling: dict[_Of, _Rolling] = {}
         self._changed: set[_Of] = set()
         self._taken: dict[_Of, _Rolling] = {}
+        self._erased: dict[int, None] = {}
+        """Hashes of the people who were erased last, oldest first."""
         self._uses: dict[tuple[str, str], int] = {}
         self._uses_written: dict[tuple[str, str], int] = {}
         self._lock = threading.Lock()
@@ -73,6 +77,8 @@ class Recorder:
         self, tenant: str, actor: str, action: Action, scope: UsageScope, found: int, query: str | None = None
     ) -> None:
         """Count a read of `found` things."""
+        if not found and hash((tenant, scope.invoker)) in self._erased:
+            scope, query = UsageScope(), None
         at, which = self._clock(), (tenant, actor, action, scope)
         with self._lock:
             rolling = self._rolling.get(which)
@@ -119,6 +125,10 @@ class Recorder:
     def forget(self, wanted: UsageWanted) -> None:
         """Drop records that are about to be deleted, so that they are not written again."""
         with self.writing, self._lock:
+            if wanted.invoker is not None and wanted.agent is None:
+                self._erased[hash((wanted.tenant, wanted.invoker))] = None
+                if len(self._erased) > self._most:
+                    del self._erased[next(iter(self._erased))]
             for which in [which for which, rolling in self._rolling.items() if wanted.fits(rolling.record)]:
                 del self._rolling[which]
                 self._changed.discard(which)

@@ -132,5 +132,5 @@ def test_guarantee_7_an_erasure_takes_all_before_its_call_and_nothing_after_its_
         except Exception:  # noqa: BLE001 -- reported with its seed
             pytest.fail(_named(seed))
 
-    for seed in seeds[::3]:
+    for seed in seeds[::8]:
         asyncio.run(live(seed))

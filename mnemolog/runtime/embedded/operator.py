@@ -10,9 +10,14 @@ import math
 import secrets
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Self
 
+from mnemolog.domain.aggregates.maintenance import ExpireRecord
+from mnemolog.domain.aggregates.person import ClosePerson
 from mnemolog.domain.codec import Encode, Envelope, decode_outcome
+from mnemolog.domain.erasure.owner import EraseOwner
+from mnemolog.domain.erasure.ranges import Erase, EraseRange
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
 from mnemolog.domain.values.records import CommandRecord
@@ -30,6 +35,7 @@ from mnemolog.runtime.embedded.scrubbing import (
     LONG,
     announce_wait,
     is_dirty,
+    is_quick,
     report_failure,
     scrub_database,
     scrub_vectors,
@@ -39,6 +45,8 @@ from mnemolog.runtime.operator import accepted, envelope_of
 from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageErasing
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.sharing.guest import Guest
+from mnemolog.runtime.sharing.protocol import FINISH_ERASURES, Call, HolderGone
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.sequencer.loop import Sequencing
@@ -46,6 +54,7 @@ from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 _WAIT = 10.0
 _POLL = 0.02
+_ERASING = (ClosePerson, Erase, EraseOwner, EraseRange, ExpireRecord)
 
 
 class LocalOperator:
@@ -55,6 +64,7 @@ class LocalOperator:
         """With `new`, the folder may be created. Raises Unavailable."""
         self._folder = Folder(settings.data) if new else existing(settings)
         self._rules = settings.rules()
+        self._erased = False
         self._encode = Signatory(settings).encode
 
     async def __aenter__(self) -> Self:
@@ -83,6 +93,7 @@ class LocalOperator:
 
     async def propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         """Send commands and return their outcomes in order, once reads show them. Raises Unavailable."""
+        self._erased |= any(isinstance(envelope.command, _ERASING) for envelope in envelopes)
         lock = SequencingLock(self._folder)
         try:
             records = [self._encode(envelope) for envelope in envelopes]
@@ -91,12 +102,14 @@ class LocalOperator:
             lock.release()
 
     async def _finish_erasures(self) -> None:
-        """Finish what this command or a killed program has begun. A running server does that itself."""
+        """Finish what this command or a killed program has begun."""
         notes = [note for note in await self.people.notes() if note.what != "hold"]
         if not (notes or is_dirty(self._folder) or await self._has_work_left()):
             return
         lock = SequencingLock(self._folder)
         if not lock.acquire():
+            if self._erased:
+                await asyncio.to_thread(_hurry_holder, self._folder)
             return
 
         async def decide(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
@@ -120,6 +133,22 @@ class LocalOperator:
             return True
         reached = await self.store.checkpoint(0)
         return (reached.position.offset if reached else 0) < (await self._log.bounds(0))[1]
+
+
+def _hurry_holder(folder: Folder) -> None:
+    """Have the process that holds a folder finish erasures, unless its users would wait long. Raises Unavailable."""
+    if not is_quick(folder):
+        message = "it is in use and too large to be rewritten now; that is done at night, or when it is closed"
+        raise Unavailable(message)
+    guest = Guest(folder.path, None)
+    try:
+        with suppress(HolderGone):
+            guest.call(Call(FINISH_ERASURES))
+    finally:
+        guest.disconnect()
+    if is_dirty(folder):
+        message = "the process that has it open has not finished yet"
+        raise Unavailable(message)
 
 
 async def finish_erasures(settings: Settings) -> None:

@@ -36,7 +36,8 @@ _POLL = 0.05
 class Guest:
     """Calls whoever holds a folder. Thread-safe; keeps one connection for each simultaneous call."""
 
-    def __init__(self, folder: Path, model: str, *, exclusive: bool = False) -> None:
+    def __init__(self, folder: Path, model: str | None, *, exclusive: bool = False) -> None:
+        """A guest that does not search needs no `model`."""
         self.policy: dict[str, Any] = {}
         """That of the latest holder."""
         self.lock = FileLock(folder / "sequencing.lock")
@@ -116,7 +117,7 @@ class Guest:
             reason = "has asked to be alone (exclusive=True): close the memory there"
         elif self._exclusive and greeting.reserved_for is None:
             reason = "shares it, so this memory cannot be alone (exclusive=True): close the other one"
-        elif not _is_same_model(greeting.model, self._model):
+        elif self._model is not None and not _is_same_model(greeting.model, self._model):
             reason = f"uses the embedding model {greeting.model}, not {self._model}: give both the same MNEMOLOG_MODEL"
         else:
             self.policy = greeting.policy
