@@ -103,6 +103,7 @@ class Settings:
     token_key: Annotated[
         str, "the key that signs access tokens, at least 32 bytes in hex; the same for every gateway"
     ] = field(default="", repr=False)
+    mcp_origins: Annotated[str, "other origins that may call /mcp with a token, separated by commas"] = ""
     oidc_issuer: Annotated[
         str, "the URL of an OIDC issuer whose tokens are accepted, exactly as the tokens name it"
     ] = ""
