@@ -1,6 +1,6 @@
 """HTTP clients for all that mnemolog calls: its own servers, identity providers and model endpoints.
 
-1. Proxies come from HTTP_PROXY, HTTPS_PROXY, ALL_PROXY and NO_PROXY. This machine is never reached through one.
+1. Proxies come from HTTP_PROXY, HTTPS_PROXY and NO_PROXY. This machine is never reached through one.
 2. Authorities are the system's, or those of SSL_CERT_FILE and SSL_CERT_DIR, unless `verify` says otherwise.
 3. Redirects are not followed, so credentials and texts go only to the address that was named.
 """
@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import ipaddress
 import ssl
+from contextlib import suppress
 from functools import cache
 from importlib import metadata
 from typing import Any
+from urllib.request import getproxies, proxy_bypass
 
 import httpx2
 
@@ -28,7 +30,7 @@ def create_async_client(
     url: str, *, timeout: float, verify: ssl.SSLContext | None = None, proxies: bool = True
 ) -> httpx2.AsyncClient:
     """Return the same as `create_client`, for one event loop. Without `proxies` it always connects directly."""
-    return httpx2.AsyncClient(**_build_options(url, timeout, verify) | ({} if proxies else {"trust_env": False}))
+    return httpx2.AsyncClient(**_build_options(url, timeout, verify) | ({} if proxies else {"proxy": None}))
 
 
 def create_ssl_context(url: str) -> ssl.SSLContext:
@@ -65,17 +67,23 @@ def _build_options(url: str, timeout: float, verify: ssl.SSLContext | None) -> d
         "headers": {"user-agent": _get_user_agent()},
         "limits": httpx2.Limits(max_connections=None, max_keepalive_connections=100),
         "timeout": timeout,
-        "trust_env": not _is_local(httpx2.URL(url).host),
+        "trust_env": False,
+        "proxy": _find_proxy(httpx2.URL(url)),
         "verify": verify or create_ssl_context(url),
     }
 
 
-def _is_local(host: str) -> bool:
-    try:
-        address = ipaddress.ip_address(host)
-    except ValueError:
-        return host.rpartition(".")[2] == "localhost"
-    return address.is_loopback or address.is_unspecified
+def _find_proxy(url: httpx2.URL) -> str | None:
+    """The library would set up all proxies of the environment, and fail on one for SOCKS that is never used."""
+    proxies = getproxies()
+    proxy = proxies.get(url.scheme)
+    if not proxy or url.host.rpartition(".")[2] == "localhost" or proxy_bypass(url.netloc.decode()):
+        return None
+    for network in ("127.0.0.0/8", "0.0.0.0/32", "::/127", *proxies.get("no", "").split(",")):
+        with suppress(ValueError):  # a name, not an address
+            if ipaddress.ip_address(url.host) in ipaddress.ip_network(network.strip(), strict=False):
+                return None
+    return proxy if "://" in proxy else f"http://{proxy}"
 
 
 @cache

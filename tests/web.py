@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -31,15 +32,17 @@ class WebRequest(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def served(answer: Callable[[WebRequest], None]) -> Iterator[str]:
+def served(answer: Callable[[WebRequest], None], tls: ssl.SSLContext | None = None) -> Iterator[str]:
     """Answer GET and POST on a free port of this machine, and give the address."""
     answering = type("Answering", (WebRequest,), {"do_GET": answer, "do_POST": answer})
     server = ThreadingHTTPServer(("127.0.0.1", 0), answering)
+    if tls:
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
     server.daemon_threads = True
     thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.02}, name="web")
     thread.start()
     try:
-        yield f"http://127.0.0.1:{server.server_port}"
+        yield f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
     finally:
         server.shutdown()
         thread.join()

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 import threading
 
+import httpx2
 import pytest
 
+from mnemolog import http_client
 from mnemolog.client import AsyncMemory, Invalid, Memory, NotFound, Unavailable, http_transport
+from tests.certificates import Authority
 from tests.waiting import until
 from tests.web import WebRequest, served
 
@@ -164,8 +168,53 @@ def test_a_proxy_is_used_except_for_this_machine(monkeypatch):
     with served(answer) as url:
         monkeypatch.setenv("http_proxy", url)
         monkeypatch.setenv("no_proxy", "")
+        monkeypatch.setenv("all_proxy", url.replace("http", "socks"))
         for server in ("http://memory.invalid", url):
             with Memory(server) as memory:
                 memory.conversation("..", user="ann").messages()
     path = "/conversations/%2E%2E/messages"
     assert seen == [(f"http://memory.invalid{path}", "mnemolog"), (path, "mnemolog")]
+
+
+def test_no_proxy_takes_names_and_networks(monkeypatch):
+    monkeypatch.setenv("https_proxy", "proxy.invalid:3128")
+    monkeypatch.setenv("no_proxy", ".svc.invalid, 192.0.2.0/25")
+    hosts = ("memory.svc.invalid", "192.0.2.1", "[::1]", "localhost", "192.0.2.200", "memory.invalid")
+    chosen = [http_client._find_proxy(httpx2.URL(f"https://{host}:8443")) for host in hosts]
+    assert chosen == [None] * 4 + ["http://proxy.invalid:3128"] * 2
+
+
+def test_a_private_authority_is_trusted_only_when_it_is_named(tmp_path, monkeypatch):
+    authority, tls = Authority(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(authority.server().both)
+    with served(lambda request: request.reply(_NOTHING), tls) as url:
+        with Memory(url) as memory, pytest.raises(Unavailable, match="CERTIFICATE_VERIFY_FAILED"):
+            memory.list()
+        assert asyncio.run(AsyncMemory(url, verify=authority.ca).list()) == []
+        with pytest.raises(Invalid, match="PEM"):
+            Memory(url, verify=tmp_path / "missing")
+        monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca))
+        with Memory(url) as memory:
+            assert memory.list() == []
+
+
+def test_a_client_that_is_dropped_unclosed_leaves_no_connection():
+    sockets = []
+
+    def answer(request):
+        sockets.append(request.connection)
+        request.reply(_NOTHING)
+
+    with served(answer) as url:
+        for _ in range(3):
+            asyncio.run(AsyncMemory(url).list())
+        until(lambda: [one.fileno() for one in sockets] == [-1] * 3)
+
+
+def test_a_redirect_is_named_and_not_followed():
+    with (
+        served(lambda request: request.reply(b"", 308, location="/elsewhere")) as url,
+        Memory(url) as memory,
+        pytest.raises(Invalid, match="/elsewhere"),
+    ):
+        memory.list()
