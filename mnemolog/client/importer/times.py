@@ -59,7 +59,7 @@ def _parse_text(text: str, *, day_first: bool | None) -> datetime:
 
     day_first = _is_day_first(text, given=day_first)
     text = _OFFSET.sub("", re.sub(r"(\d+)年(\d+)月(\d+)日", r"\1-\2-\3 ", text))
-    moment = parse(text, default=datetime.min, dayfirst=day_first, tzinfos=_find_offset)  # noqa: DTZ901 -- no zone is UTC
+    moment: datetime = parse(text, default=datetime(1, 1, 1, tzinfo=UTC), dayfirst=day_first, tzinfos=_find_offset)
     if moment.year == 1:  # the text names no year
         raise ValueError(text)
     return moment

@@ -64,7 +64,7 @@ def _remove_marks(text: str) -> str:
 
 def _render_mark(mark: re.Match[str]) -> str:
     """Return the words that were shown for a mark: an entity's name, a link's title, nothing for a citation."""
-    kind, argument, *_ = (*mark[2].split("\ue202"), "")
+    kind, argument, *_ = f"{mark[2]}\ue202".split("\ue202")
     if kind.endswith("entity"):
         with suppress(ValueError, IndexError):
             return mark[1] + extract_text(as_list(json.loads(argument))[1])

@@ -37,7 +37,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     name = find_name(owner, "user_id") or find_name(record, *USER_FIELDS)
     categories = {find_name(one, "id"): one.get("name") for one in map(as_dict, as_list(record.get("categories")))}
     for one in record["memories"]:
-        row = {"memory": one} if isinstance(one, str) else dict(as_dict(one))
+        row = dict(as_dict({"memory": one} if isinstance(one, str) else one))
         if find_name(row, *USER_FIELDS) in {"", find_name(owner, "id")}:  # rows have the key of OpenMemory's database
             row["user_id"] = name
         row.setdefault("categories", [categories.get(str(key), key) for key in as_list(row.get("category_ids"))])
