@@ -11,6 +11,7 @@ import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from pathlib import Path
 
 import httpx
 import pytest
@@ -73,7 +74,8 @@ def use_web(texts, port):
 
 def use_shell(texts):
     for text in texts:
-        done = subprocess.run([*MNEMOLOG, "add", text, "--user", "ann", "--data", "memory"], check=False)
+        Path("export.json").write_text(json.dumps([{"id": text, "memory": text}]))
+        done = subprocess.run([*MNEMOLOG, "import", "export.json", "--user", "ann", "--data", "memory"], check=False)
         assert done.returncode in {0, -signal.SIGKILL}
         if not done.returncode:
             yield text

@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from mnemolog.domain.ports.storage import Log, Store
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.edge_index.migration import drop_forgotten
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import Backend, build_services
@@ -125,9 +126,15 @@ class Parts:
         if self.failed or self.core.trouble:
             return
         with report_failure(self._folder):
-            run_blocking(self._people.resume_erasures())
-            end = self.core.finish_erasures()
-            run_blocking(scrub_vectors(self._folder, end, self.index.loading.purge if indexing else None))
+            self.purge_erased(indexing=indexing)
+
+    def purge_erased(self, *, indexing: bool = True) -> None:
+        """Do the same, but raise what prevents it: a guest does not see this process's stderr."""
+        if trouble := self.core.trouble:
+            raise Unavailable(trouble)
+        run_blocking(self._people.resume_erasures())
+        end = self.core.finish_erasures()
+        run_blocking(scrub_vectors(self._folder, end, self.index.loading.purge if indexing else None))
 
     def __enter__(self) -> Self:
         """Start all parts, and wait until everything in the log is decided. Raises what prevents it."""

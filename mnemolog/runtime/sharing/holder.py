@@ -106,7 +106,7 @@ class Dispatcher:
         if call.operation == RESOLVE_TENANT:
             return Reply(HTTPStatus.OK, (call.tenant or choose_tenant(self._folder)).encode())
         if call.operation == FINISH_ERASURES:
-            await asyncio.to_thread(self._parts.finish_erasures)
+            await asyncio.to_thread(self._parts.purge_erased)
             return Reply(HTTPStatus.OK)
         if call.operation == HAND_OVER:
             if self._hand_over is None:
