@@ -27,6 +27,8 @@ _DOT_SEGMENTS = {".": "%2E", "..": "%2E%2E"}
 class HttpTransport:
     """A server. Connections are kept open; closing lets the requests in progress finish."""
 
+    _pools: dict[asyncio.AbstractEventLoop, _LoopPool]
+
     def __init__(
         self,
         url: str,
@@ -155,7 +157,7 @@ class HttpTransport:
 
     def _reset(self) -> None:
         self._lock, self._active = threading.Lock(), 0
-        self._pools: dict[asyncio.AbstractEventLoop, _LoopPool] = {}
+        self._pools = {}
         self._client = http_client.create_client(self._url, timeout=_TIMEOUT, verify=self._ssl)
         self._pid = os.getpid()
 

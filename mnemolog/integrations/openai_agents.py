@@ -22,8 +22,8 @@ from typing import Any
 from agents.memory.session import await_session_mutation
 from agents.memory.session_settings import SessionSettings, coerce_session_settings, resolve_session_limit
 
-from mnemolog.client import AsyncMemory, Message, MnemologError, NotFound
-from mnemolog.client.requests import MOST_AT_ONCE, PAGE
+from mnemolog.client import AsyncMemory, Invalid, Message, MnemologError, NotFound
+from mnemolog.client.requests import MOST_AT_ONCE
 from mnemolog.integrations._shared import NotJson, fit_text, measure_json, repair_text
 
 Item = dict[str, Any]
@@ -62,7 +62,10 @@ class MnemologSession:
         if wanted == 0:
             return []
         last = max(wanted or 0, 0)  # as in the SDK, a negative limit is none
-        messages = await self._talk.messages(last=last if 0 < last <= PAGE else None)
+        try:
+            messages = await self._talk.messages(last=last or None)
+        except Invalid:  # more, or larger, than one page holds
+            messages = await self._talk.messages()
         return [_to_item(message) for message in messages[-last:]]
 
     async def add_items(self, items: list[Any]) -> None:

@@ -22,7 +22,7 @@ from langgraph.store.base import (
     validate_op_namespace,
 )
 
-from mnemolog.client import AsyncMemory, Entry, NotFound, requests
+from mnemolog.client import AsyncMemory, Entry, NotFound
 from mnemolog.client.requests import LONGEST_QUERY
 from mnemolog.integrations._shared import (
     CONCURRENCY,
@@ -259,13 +259,8 @@ class MnemologStore(BaseStore):
         return [*(_Source(person, name) for person in people), *map(_Source, plain)]
 
     async def _list_users(self, prefix: str) -> list[str]:
-        found: list[str] = []
-        after: str | None = prefix
-        while after is not None and after.startswith(prefix):
-            page = await self._memory.send(requests.people(after or None))
-            found += [person.user for person in page if person.memories and person.user.startswith(prefix)]
-            after = page.next
-        return found
+        people = await self._memory.people(prefix=prefix or None)  # an older server ignores the prefix
+        return [person.user for person in people if person.memories and person.user.startswith(prefix)]
 
     async def _list_namespaces(self, op: ListNamespacesOp) -> list[Namespace]:
         conditions, end = op.match_conditions or (), op.offset + op.limit
