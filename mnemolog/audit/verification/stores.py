@@ -66,6 +66,8 @@ class Folded:
                     self.rows.pop(key, None)
                     self.places.pop(key, None)
                     self.dropped[key] = fact.offset
+                case _:  # the row has no such place
+                    pass
 
     def take_records(self, records: Sequence[FactRecord]) -> None:
         """Fold the facts among these records."""
