@@ -238,9 +238,11 @@ class Publisher:
         target = {"space": space_id, "user": user, "session": session_id}
         return self._transport.send(wished(session_commands.DeleteSession, target, key=key))
 
-    def complete_extraction(self, *, user: str, space_id: str, session_id: str, key: str = "") -> Receipt:
-        """Record that the memories of a session have been extracted."""
-        target = {"space": space_id, "user": user, "session": session_id}
+    def complete_extraction(
+        self, *, user: str, space_id: str, session_id: str, through: str | None = None, key: str = ""
+    ) -> Receipt:
+        """Record that the memories of a session have been extracted, unless an event was written after `through`."""
+        target = {"space": space_id, "user": user, "session": session_id} | set_only(through=through)
         return self._transport.send(wished(maintenance.CompleteExtraction, target, key=key))
 
     def append_events(

@@ -28,12 +28,15 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
     """Erase what the command line names, and wait until it is gone from the facts; return the exit code."""
     ctx, requests = operator_context(options.tenant), _parse_requests(options)
     async with open_services(settings, deployment(settings)) as services:
+        along = {one for request in requests for one in await services.erasures.find_taken_along(ctx.tenant, request)}
+        requests = [request for request in requests if request.id not in along]
+        learned = {"learned memories": len(along)} if along else {}
         if options.dry_run:
-            _print_counts(options, "would go", await _preview(services, ctx, requests))
+            _print_counts(options, "would go", await _preview(services, ctx, requests) | learned)
             return 0
         *_, last = [await services.erasures.erase(ctx, request) for request in requests]
         await wait_for_eraser(services, ctx)
-    counts = _count_tenant(last) if options.kind == "tenant" else {options.kind: len(requests)}
+    counts = _count_tenant(last) if options.kind == "tenant" else {options.kind: len(requests)} | learned
     _print_counts(options, "erased", counts, **last.model_dump(include={"reason", "left", "held"}, exclude_unset=True))
     if last.reason == "hold":
         names = escaped(", ".join(last.held))
@@ -58,7 +61,7 @@ def _parse_requests(options: argparse.Namespace) -> Sequence[ErasureRequest]:
 async def _preview(services: Services, ctx: Context, requests: Sequence[ErasureRequest]) -> dict[str, int]:
     first, *_ = previews = [await services.erasures.preview(ctx, request) for request in requests]
     if first.kind not in {"owner", "tenant"}:
-        return {first.kind: sum(one.memories + one.messages + one.sessions + one.spaces for one in previews)}
+        return {first.kind: sum(any((one.memories, one.messages, one.sessions, one.spaces)) for one in previews)}
     spaces = {"spaces": first.spaces} if first.kind == "tenant" else {}
     return {"memories": first.memories, "messages": first.messages, **spaces, "usage records": first.usage_logs}
 

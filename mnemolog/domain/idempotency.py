@@ -203,7 +203,7 @@ def remember(seen: StateReader, fact: Fact, delta: Delta) -> None:
     """Add a fact to its command's acceptance, and drop the salts and digests of the facts that it erased."""
     if not fact.actor.startswith(WORKERS):
         about = access.credential_mark(seen, fact.payload)
-        if isinstance(fact.payload, memory.MemoryErased | memory.MemoryDeleted) and fact.payload.with_source:
+        if isinstance(fact.payload, memory.MemoryErased | memory.MemoryDeleted) and fact.payload.with_piece:
             about = _WITH_SOURCE
         answered = Answered(
             fact.nth, fact.stream, fact.version, fact.subject, fact.time, fact.salt, fact.digest, fact.of, about,

@@ -104,6 +104,8 @@ class Erasures(UseCases):
             case kind:
                 await require_owner(self.ports, ctx, kind, request.id or "")
                 counts[_PLURALS[kind]] = int(await queries.live(tenant, kind, request.id or ""))
+                if taken := await self.find_taken_along(tenant, request):
+                    counts["memories"] = counts.get("memories", 0) + len(taken)
         stream, found = request.id and f"{request.kind}/{request.id}", sum(counts.values())
         self.ports.record_usage(ctx, "count", found, agent=request.agent, invoker=request.invoker, stream=stream)
         return ErasurePreview(kind=request.kind, as_of=to_text(self.ports.clock()), **counts)
@@ -125,6 +127,15 @@ class Erasures(UseCases):
                 command = Erase(target=ThingTarget(kind=kind, id=identifier))
                 await delete_owned(self.ports, ctx, kind, identifier, command)
                 return Erasure(kind=kind, id=identifier)
+
+    async def find_taken_along(self, tenant: str, request: ErasureRequest) -> set[str]:
+        """Return the ids of the memories that go with a thing: those learned from it, or replaced by it."""
+        queries, provenance = self.ports.queries, self.ports.provenance
+        if request.kind == "message" and (message := await queries.message(tenant, request.id or "")):
+            return {row["id"] for row in await provenance.find_learned(tenant, message)}
+        if request.kind == "memory" and (memory := await queries.memory(tenant, request.id or "")):
+            return {row["id"] for row in await provenance.find_predecessors(tenant, memory)}
+        return set()
 
     async def follow_eraser(self, ctx: Context) -> AsyncIterator[int]:
         """Yield how many of the things that are being erased now still have facts, until none has."""

@@ -50,7 +50,8 @@ class Planner:
                 self.conflicts[row["id"]] = UndoConflict(**_describe(row), reason="changed")
             if steps and row["id"] not in done:
                 planned.append((row, steps, self._apply(row, steps)))
-        for row, steps, state in sorted(planned, key=lambda one: not one[2].retired):  # first what frees a key
+        planned.sort(key=lambda one: one[2].is_current(self._ports.clock()))  # first what frees a key
+        for row, steps, state in planned:
             await self._plan_memory(row, steps, state)
         for row in {row["learned"]["lineage"]: row for row, _, _ in planned if "learned" in row}.values():
             await self._show_lineage(row)

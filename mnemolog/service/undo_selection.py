@@ -63,7 +63,7 @@ async def select(ports: Ports, tenant: str, request: UndoRequest) -> Selection:
         _check_size(len(subjects))
         ids = {subject: message_of(subject) for subject in subjects}
         memories = [row for one in ids if one == ids[one] and (row := await ports.queries.memory(tenant, one))]
-        messages = [row for one in ids if one != ids[one] and (row := await ports.queries.message(tenant, ids[one]))]
+        messages = [said for one in ids if one != ids[one] and (said := await ports.queries.message(tenant, ids[one]))]
     found.messages = [row for row in messages if _is_owned(request, row)]
     by_id = {row["id"]: row for row in memories if _is_owned(request, row)}
     for piece, message in {row.get("piece"): row for row in found.messages}.items():

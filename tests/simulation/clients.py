@@ -24,6 +24,7 @@ from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.domain.values.times import to_text
 from mnemolog.workers.retention.eraser import ACTOR
 from tests import wishes
+from tests.simulation import learning
 
 TENANTS = ("acme", "acme/client", "bolt")
 NOBODY = "01990000-0000-8000-8000-000000000000"
@@ -72,8 +73,14 @@ class Clients:
     users: dict[str, str] = field(default_factory=dict)
     tokens: dict[tuple[str, int], list[int]] = field(default_factory=lambda: defaultdict(list))
 
+    def __post_init__(self):
+        self.learners = learning.Learners(self.dice)
+        self.learning = self.dice.choice([0, 0.1, 0.7])  # the share of commands in this world
+        self.opening += ["learning"] * int(10 * self.learning)
+
     def learn(self, fact: Fact) -> None:
         """Remember what there is."""
+        self.learners.note(fact)
         match fact.payload:
             case MemoryAdded():
                 self.ids["memory"].append((fact.tenant, own_id(fact.stream)))
@@ -162,14 +169,17 @@ class Clients:
         space = self.spaces.get(session, NOBODY)
         return tenant, space, session, self.users.get(space, "u1")
 
-    def _command(self) -> tuple[str, Command | None]:  # noqa: C901, PLR0911, PLR0912 -- a table of wishes
+    def _command(self) -> tuple[str, Command | None]:  # noqa: C901, PLR0911, PLR0912, PLR0915 -- a table of wishes
         dice = self.dice
         tenant = dice.choice(TENANTS)
         owner = {"agent": dice.choice(["bot", "cat"]), "invoker": dice.choice(["ann", "bob", "é'\x00"])}
         text = f"text {dice.randint(0, 5)} " * dice.randint(1, 3)
         key = dice.choice([None, None, "k1", "k2"])
-        kind = self.opening.pop(0) if self.opening else dice.choice(KINDS)
+        kinds = ["learning"] if dice.random() < self.learning else KINDS
+        kind = self.opening.pop(0) if self.opening else dice.choice(kinds)
         match kind:
+            case "learning":
+                return learning.TENANT, self.learners.make_command(text)
             case "add_memory":
                 return tenant, wishes.add_memory(text, metadata=dice.choice([None, {"n": text}]), **owner)
             case "update_memory":

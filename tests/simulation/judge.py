@@ -16,6 +16,7 @@ from mnemolog.domain.codec import decode_command
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.idempotency import WORKERS
+from mnemolog.domain.ports.queries import is_current
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import Fact
@@ -25,9 +26,10 @@ from mnemolog.domain.values.streams import stream
 from mnemolog.domain.values.times import from_text
 from mnemolog.projections.projector import project
 from mnemolog.projections.search import ScopedSearch
+from mnemolog.runtime.process.clock import now
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot
-from tests.simulation import invariants
+from tests.simulation import invariants, learning
 from tests.simulation.clients import request_of
 from tests.simulation.faults import frozen
 from tests.simulation.world import EMBEDDER, World
@@ -140,12 +142,14 @@ async def views(world: World) -> None:
 async def found(world: World) -> None:
     """Every readable memory has the vector of its text, no other has one, and a search of a scope finds just them."""
     wanted: dict[str, tuple[int, Scope]] = {}
+    current = set()
     for partition in range(world.partitions):
         rows, _ = invariants.dump(world.store, partition)
         for key, row in rows.items():
             if "text_version" in row:
                 tenant = key.rpartition("/memory/")[0]
                 wanted[row["id"]] = (row["text_version"], Scope(tenant, row["agent"], row["invoker"]))
+                current |= {row["id"]} if is_current(row, now()) else set()
     have = {i: (p.version, p.scope) for i, p in world.vectors._points.items()}
     assert have == wanted, set(have.items()) ^ set(wanted.items())
     if not world.folder:
@@ -154,7 +158,7 @@ async def found(world: World) -> None:
         )
         for scope in sorted({scope for _, scope in wanted.values()})[:2]:
             hits = await search.search(scope, "text 3", 0.0, 1_000)
-            assert {hit.memory["id"] for hit in hits} == {i for i, (_, s) in wanted.items() if s == scope}
+            assert {hit.memory["id"] for hit in hits} == {i for i, (_, s) in wanted.items() if s == scope} & current
 
 
 def _indexed(world: World) -> Callable[[int, int, float], Awaitable[bool]]:
@@ -226,4 +230,5 @@ QUESTIONS: dict[str, Callable[[World], Awaitable[None]]] = {
     "survival": survival,
     "audit": audited,
     "retention": retained,
+    "lineages": learning.lineages,
 }

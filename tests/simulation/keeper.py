@@ -71,7 +71,7 @@ class Keeper:
                 if cutoff is not None and (count := await due.older(policy.tenant, category, cutoff)):
                     found.append(f"{count} {category} of {policy.tenant}")
         for partition in range(world.partitions):
-            for kind in strategy.KINDS:
+            for kind in (*strategy.KINDS, "expiry"):
                 found += map(str, await due.timers(partition, kind, world.now, 0, 10))
             found += map(str, await due.hidden(partition, world.now - world.rules.grace * 1_000_000 - 1, 0, 10))
         return found

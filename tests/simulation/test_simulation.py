@@ -134,3 +134,7 @@ def test_guarantee_7_an_erasure_takes_all_before_its_call_and_nothing_after_its_
 
     for seed in seeds[::8]:
         asyncio.run(live(seed))
+
+
+def test_nothing_is_learned_twice_and_lineages_stay_in_order(seeds: range) -> None:
+    held("lineages", seeds)

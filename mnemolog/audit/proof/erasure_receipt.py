@@ -7,6 +7,7 @@
    do not count, erased or not.
 4. `left` counts what was still found of it in the log, the kept commands, the views and the vectors. A place that could
    not be searched is named in `unseen` instead.
+5. `learned` names the memories that were erased with these messages. Each can get a receipt of its own.
 
 `commands_left` counts kept commands that still contain erased data. The embedded log overwrites them at once; Kafka
 keeps them until its retention ends.
@@ -30,10 +31,13 @@ from typing import Any, NamedTuple
 
 from mnemolog.audit import verifier
 from mnemolog.audit.log_reader import Facts, explained, pages
+from mnemolog.domain.aggregates.learning import Learn
+from mnemolog.domain.aggregates.memory import MemoryDeleted, MemoryErased
 from mnemolog.domain.aggregates.message import NewMessage, message_of
 from mnemolog.domain.aggregates.person import ClosePerson
 from mnemolog.domain.aggregates.session import entry
 from mnemolog.domain.aggregates.session_commands import EventChange, NewEvent
+from mnemolog.domain.aggregates.undo import SetText, Undo
 from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.codec import decode_command, decode_fact
 from mnemolog.domain.erasure.ranges import Erased
@@ -42,7 +46,7 @@ from mnemolog.domain.ports.audit import OnProgress, silent
 from mnemolog.domain.values.errors import Corrupt, Malformed, MnemologError
 from mnemolog.domain.values.ids import made_by
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
-from mnemolog.domain.values.schema import Part
+from mnemolog.domain.values.schema import Part, nonempty
 from mnemolog.domain.values.streams import fact_key, kind_of, own_id
 from mnemolog.domain.values.times import from_text
 
@@ -67,6 +71,8 @@ class Scan:
         self.erased: dict[int, dict[str, Any]] = {}
         self.commands: set[str] = set()
         self.until = ""  # time of the last erasure that the receipt covers
+        self._learned: list[tuple[Mapping[str, str], str]] = []  # erasures of memories, each with its piece
+        self._sources: set[str] = set()  # positions of the commands that erased what the receipt covers
         self._there: dict[int, Mapping[str, str]] = {}
 
     def take(self, record: FactRecord) -> None:
@@ -80,6 +86,8 @@ class Scan:
         self.ordinals[int(record.headers["ordinal"])] = link
         if mine:
             self.versions[version] = link
+        if record.headers["ce_type"] in {MemoryErased.TYPE, MemoryDeleted.TYPE} and b'"with_piece"' in record.value:
+            self._learned.append((record.headers, canonical_json.reread(record.value)["body"]["with_piece"]))
         if record.headers["ce_type"] in _ERASED:
             self._erasure(record, record.value, mine=mine)
         elif mine:
@@ -94,6 +102,7 @@ class Scan:
                 self.erased[gone["version"]] = {name: gone[name] for name in ("version", "ordinal", "subject", "link")}
                 if self.means(gone["subject"]):
                     self.until = record.headers["ce_time"]
+                    self._sources.add(record.headers["source"])
                     if gone.get("command"):
                         self.commands.add(gone["command"])
         if mine:
@@ -103,6 +112,13 @@ class Scan:
         """Return (slot, ordinal) of the first missing fact, or an empty set if there is no gap."""
         lacking = set(range(len(self.ordinals))) - self.ordinals.keys()
         return {(self.slot, min(lacking))} if lacking else set()
+
+    def list_learned(self) -> list[str]:
+        """Return the streams of the memories that were erased with the covered messages."""
+        if kind_of(self.stream) != "group":
+            return []
+        covered = {message_of(gone["subject"]) for gone in self.erased.values() if self.means(gone["subject"])}
+        return [one["stream"] for one, piece in self._learned if piece in covered or one["source"] in self._sources]
 
     def left(self) -> int:
         """Return how many of the covered values are in the log: not erased, or erased but not compacted away."""
@@ -157,6 +173,7 @@ def receipt(scan: Scan, created: str, left: Mapping[str, int], unseen: Sequence[
             "links": [link.hex() for link in ordinals],
             "root": verifier.root_of(ordinals).hex(),
         },
+        **nonempty(learned=scan.list_learned()),
         "left": dict(left),
         "unseen": list(unseen),
     }
@@ -197,6 +214,13 @@ def _said(record: CommandRecord, things: set[str], scan: Scan) -> tuple[bool, bo
         said = decode_command(record)
     except Malformed:
         return False, False
+    match said.command:
+        case Learn(target=piece, parts=sentences):
+            learned = any(made_by(thing, said.secret, nth) for thing in things for nth in range(len(sentences)))
+            return bool(sentences), learned or not things.isdisjoint(piece.messages)
+        case Undo(parts=steps):
+            about = any(isinstance(step, SetText) and step.memory in things for step in steps)
+            return about, about
     made = any(made_by(thing, said.secret) for thing in things)
     named = made or not things.isdisjoint(dict(said.command.target).values())
     says = bool(said.command.parts) and not isinstance(said.command, ClosePerson)  # it has only ids

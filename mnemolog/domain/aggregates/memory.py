@@ -197,14 +197,14 @@ class MemoryDeleted(Payload):
     """A memory is hidden until its facts are erased."""
 
     TYPE: ClassVar[str] = "memory.memory-deleted.v1"
-    with_source: bool = False
+    with_piece: str | None = None
 
 
 class MemoryErased(ranges.Erased):
-    """Facts of a memory were erased. `with_source`: because the messages that it was learned from were."""
+    """Facts of a memory were erased. `with_piece`: because a message of this, its piece, is erased."""
 
     TYPE: ClassVar[str] = "memory.erased.v1"
-    with_source: bool = False
+    with_piece: str | None = None
 
 
 # ---- fold ------------------------------------------------------------------------------------------------------------
@@ -248,7 +248,7 @@ def _open(seen: StateReader, fact: Fact, added: MemoryAdded) -> MemoryState:
         piece_mark(seen, added.learned.piece),
         conversation_mark(seen, *whose, added.conversation or ""),
     )
-    return state._replace(lineage=added.learned.lineage, sources=sources)
+    return state._replace(piece=added.learned.piece, lineage=added.learned.lineage, sources=sources)
 
 
 def apply_change(state: MemoryState, change: Payload) -> MemoryState:

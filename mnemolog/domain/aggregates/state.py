@@ -74,8 +74,8 @@ class MemoryState(NamedTuple):
     """A memory: the mark of its owner, whether it is hidden, the ordinal of its creation, the mark of its key.
 
     `retired`: why, if it is; `successor`: the id of what replaced it; `expires`: when (µs), or 0. A learned memory has
-    a `lineage`, and `sources`: the marks of that, its piece and its conversation. Learning does not replace one that a
-    caller has `edited`, or `kept` beside its successor.
+    a `piece`, a `lineage`, and `sources`: the marks of both and of its conversation. Learning does not replace one that
+    a caller has `edited`, or `kept` beside its successor.
     """
 
     owner: bytes = b""
@@ -85,6 +85,7 @@ class MemoryState(NamedTuple):
     retired: str = ""
     successor: str = ""
     expires: int = 0
+    piece: str = ""
     lineage: str = ""
     sources: tuple[bytes, ...] = ()
     edited: bool = False

@@ -1,7 +1,7 @@
 """Take back changes to an owner's memories and messages, with new facts that carry the undo's id.
 
 The state has no texts, so the caller makes the steps from history. Each names the version that it was made for. A
-memory may have two steps, its text first; a step that frees a key comes before the one that needs it.
+memory may have two steps, its text first.
 """
 
 from __future__ import annotations
@@ -98,9 +98,10 @@ def undo(seen: StateReader, case: DecisionContext, command: Undo) -> Decision:
             return refusal
         payload = make_payload(step, state, command.target.undo)
         changed[name] = memory.apply_change(state, payload)
+        drafts.append(Draft(name, step.memory, payload, part=nth))
+    for name in changed:
         if holder := _find_rival(seen, case, changed, name):
             return key_taken(holder)
-        drafts.append(Draft(name, step.memory, payload, part=nth))
     return [*drafts, *lineage.settle_lineages(seen, changed)]
 
 

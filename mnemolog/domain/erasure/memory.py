@@ -30,15 +30,16 @@ def purge(seen: StateReader, case: DecisionContext, name: str, *, alone: bool = 
     if state is None:
         return memory.missing()
     earlier = [] if alone else lineage.find_predecessors(lineage.read_members(seen, state.lineage), name)
-    return purge_many(seen, case, [name, *earlier], ranges.ERASE_LIMIT)
+    return purge_many(seen, case, [name, *earlier], ranges.room())
 
 
 def purge_many(
     seen: StateReader, case: DecisionContext, names: Sequence[str], room: int, *, with_source: bool = False
 ) -> list[Draft]:
     """Erase live memories as long as their facts fit into `room`, and hide the others."""
-    drafts, cause = [], nonempty(with_source=with_source)
+    drafts = []
     for name in names:
+        cause = nonempty(with_piece=with_source and _get_piece(seen, name))
         written = seen.written(name, None, room + 1)
         if len(written) > room:
             drafts.append(Draft(name, own_id(name), MemoryDeleted(**cause)))
@@ -47,6 +48,11 @@ def purge_many(
             drafts.append(Draft(name, own_id(name), MemoryErased(took=took, ended=True, **cause)))
             room -= len(written)
     return [*drafts, *lineage.settle_lineages(seen, dict.fromkeys(names))]
+
+
+def _get_piece(seen: StateReader, name: str) -> str:
+    found = seen.stream(name)
+    return found.body.piece if found and isinstance(found.body, MemoryState) else ""
 
 
 def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:

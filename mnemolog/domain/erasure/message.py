@@ -77,7 +77,7 @@ def _first_messages(seen: StateReader, name: str) -> list[Sequence[Written]]:
     messages: list[Sequence[Written]] = []
     taken: set[Written] = set()
     for fact in written:
-        if fact not in taken and len(taken) < ranges.ERASE_LIMIT:
+        if fact not in taken and len(taken) < ranges.room():
             messages.append(list_facts(seen, name, fact))
             taken.update(messages[-1])
     return messages

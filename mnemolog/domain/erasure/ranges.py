@@ -161,9 +161,9 @@ def _there(seen: StateReader, row: Owned) -> bool:
     return any(fact.ordinal == row.ordinal for fact in seen.written(row.stream, row.subject, ERASE_LIMIT))
 
 
-def room(target: EraseTarget) -> int:
+def room(target: EraseTarget | None = None) -> int:
     """Return how many facts this command may erase."""
-    return min(target.limit or ERASE_LIMIT, ERASE_LIMIT)
+    return min(target.limit, ERASE_LIMIT) if target and target.limit else ERASE_LIMIT
 
 
 def reach(seen: StateReader, stream: str, entry: str | None) -> tuple[Sequence[Written], bool]:

@@ -10,7 +10,7 @@ from starlette.responses import Response
 from mnemolog.domain.aggregates.maintenance import CompleteExtraction, ExtractedTarget
 from mnemolog.domain.ports.retention import Category
 from mnemolog.domain.ports.usage import UsageWanted, ended_before
-from mnemolog.domain.values.schema import sent
+from mnemolog.domain.values.schema import nonempty, sent
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
@@ -21,6 +21,7 @@ from mnemolog.gateway.parsing import Shape, schema_of, take
 from mnemolog.gateway.responses import answer, nothing
 from mnemolog.gateway.sap.handlers import RETENTION
 from mnemolog.service.erasure import Erasure, ErasurePreview, ErasureRequest
+from mnemolog.service.models import parse_request
 
 _TENANT_SECONDS = 5.0
 _CATEGORIES: tuple[tuple[Category, str], ...] = (("memories", "memory_days"), ("messages", "message_days"))
@@ -70,7 +71,9 @@ async def extractions(call: Call) -> Response:
 
 async def complete(call: Call) -> Response:
     """Record that the memories of a session have been extracted. By default, this hides the session."""
-    await call.send(CompleteExtraction(target=ExtractedTarget(**sent(await session_target(call)))), SESSION)
+    through = nonempty(through=parsing.last(parsing.query(call.request), "through"))
+    target = parse_request(ExtractedTarget, sent(await session_target(call)) | through)
+    await call.send(CompleteExtraction(target=target), SESSION)
     return nothing()
 
 
@@ -146,6 +149,11 @@ FORGETTING = (
         summary="Say that a session's memories have been extracted",
         entrance="token",
         effect="write",
+        parameters=(
+            Parameter(
+                "through", "the latest `createdAt` that was read; refused if there is a later one", {"type": "string"}
+            ),
+        ),
         status=204,
         errors=(404,),
     ),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -27,7 +28,8 @@ def server_named() -> ServerAddress:
 def read_program_settings(data: Path, model: str | None = None) -> Settings:
     """Return the settings for a folder that a program opens itself.
 
-    Of the environment variables, only those for the embedding model are used. The others are for servers.
+    Of the environment variables, only those for the embedding model and for learning are used. The others are for
+    servers.
     """
     from mnemolog.runtime.settings.settings import PREFIX, Settings
 
@@ -36,4 +38,9 @@ def read_program_settings(data: Path, model: str | None = None) -> Settings:
     }
     if model:
         named["model"] = model
-    return Settings(data=data.expanduser().resolve(), no_auth=True, tenant_rate=0, usage="off", **named)
+    settings = Settings()
+    if os.environ.get(f"{PREFIX}EXTRACT_URL") and os.environ.get(f"{PREFIX}EXTRACT_MODEL"):
+        from mnemolog.runtime.settings.loading import load
+
+        settings = load({}, only=("extract_", "learn_"))
+    return replace(settings, data=data.expanduser().resolve(), no_auth=True, tenant_rate=0, usage="off", **named)

@@ -28,12 +28,16 @@ _FILE = "_file"
 _BOOLEANS = {"true": True, "1": True, "false": False, "0": False}
 
 
-def load(options: Mapping[str, Any], file: Path | None = None) -> Settings:
-    """Return the settings. Raises BadConfiguration, with a line for each mistake."""
+def load(options: Mapping[str, Any], file: Path | None = None, *, only: tuple[str, ...] = ("",)) -> Settings:
+    """Return the settings. Raises BadConfiguration, with a line for each mistake.
+
+    Of the environment, `only` the settings whose names begin so are read.
+    """
+    environment = [(source, name, raw) for source, name, raw in _from_environment() if name.startswith(only)]
     known = {f.name: f.default for f in fields(Settings)}
     values: dict[str, Any] = {}
     said: list[str] = []
-    for given in (_from_file(file), _from_environment(), _from_options(options)):
+    for given in (_from_file(file), environment, _from_options(options)):
         sources: dict[str, str] = {}
         for source, name, raw in given:
             setting = name.removesuffix(_FILE) if name.removesuffix(_FILE) in SECRETS else name

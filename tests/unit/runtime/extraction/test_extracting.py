@@ -34,6 +34,7 @@ from tests.given import NOON
 
 pytestmark = pytest.mark.unit
 FACTS = [("Ann likes tea.", [0]), ("Ann lives in Oslo.", [1])]
+LONG = " ".join(f"word{n}" for n in range(2_000))
 OPTIONS = {"agentId": "planner", "metadata": {"source": "chat"}, "softDelete": False}
 
 
@@ -120,7 +121,7 @@ def test_a_long_session_is_read_in_pieces(story: Story) -> None:
 
     async def told() -> None:
         space, session = await story.session(softDelete=None)
-        await story.say(wishes.append_events(space, session, wishes.event("x" * 15_000), wishes.event("y" * 15_000)))
+        await story.say(wishes.append_events(space, session, wishes.event(LONG), wishes.event(LONG)))
 
         def tea(handler: BaseHTTPRequestHandler) -> None:
             shown = json.loads(story.model.asked[-1][1]["messages"][-1]["content"].splitlines()[0])["event"]
@@ -131,7 +132,7 @@ def test_a_long_session_is_read_in_pieces(story: Story) -> None:
         assert await story.texts() == ["Ann likes tea."]
         assert max(map(len, story.model.questions)) <= 6_000
         shown = [json.loads(line)["text"] for piece in story.model.questions for line in piece.splitlines()]
-        assert "".join(shown) == "I like tea.In Oslo." + "x" * 15_000 + "y" * 15_000
+        assert "".join(shown) == "I like tea.In Oslo." + 2 * LONG
         assert await story.queries.session("acme", space, session) is None
 
     asyncio.run(told())
