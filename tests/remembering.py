@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, NotFound
+from tests.waiting import until
 
 
 class Waited:
@@ -41,6 +42,27 @@ class Remembers:
     def user(self) -> str:
         """Return a person about whom nothing is known yet."""
         return f"ann-{uuid.uuid4().hex[:12]}"
+
+    def test_a_turn_recalls_and_records_what_it_was_given(self, memory: Any, user: str) -> None:
+        fact = memory.add("Her daughter likes horses.", user=user)
+        earlier = memory.conversation("monday", user=user, title="Family")
+        said = earlier.add("user", "My daughter is called Mia", name="Ann", created=datetime(2024, 5, 8, tzinfo=UTC))
+        until(lambda: not memory.search_messages("daughter", user=user).missing)
+        (hit,) = hits = memory.search_messages("daughter", user=user, until=said.created.date())
+        assert (hit.id, hit.role, hit.name, hit.conversation, hit.given) == (said.id, "user", "Ann", "monday", None)
+        assert [one.title for one in memory.conversations(user=user)] == ["Family"]
+
+        talk = memory.conversation("today", user=user)
+        question = talk.add("user", "A present for my daughter?")
+        context = talk.context(question.text)
+        assert [item.id for item in context.items] == [said.id, fact.id]
+        assert "[2024-05-08] user Ann: My daughter is called Mia" in f"{context}"
+        assert len(memory.context(question.text, user=user).items) == 3
+        answers = [talk.add("assistant", "A pony.", given=given) for given in (context, hits, [])]
+        assert [len(answer.given) for answer in answers] == [2, 1, 0]
+        assert (memory.answers(fact.id), memory.answers(said.id)) == (answers[:1], answers[:2])
+        with pytest.raises(Invalid, match="given"):
+            talk.add("assistant", "A pony.", given=context.text)
 
     def test_guarantee_5_what_was_added_is_found(self, memory: Any, user: str) -> None:
         """By its id, in the list, by its words; with all that was said, and when."""

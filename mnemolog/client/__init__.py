@@ -34,7 +34,19 @@ from mnemolog.client.learning import (
     Undone,
     UndoPlan,
 )
-from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hit, Hits, Message, Page, Person, Version
+from mnemolog.client.models import (
+    ConversationSummary,
+    Entry,
+    Forgotten,
+    Given,
+    Hit,
+    Hits,
+    Message,
+    Page,
+    Person,
+    Version,
+)
+from mnemolog.client.recall import Context, ContextItem, MessageHit, MessageHits
 from mnemolog.client.synchronous import Conversation, Memory
 from mnemolog.domain.values.errors import FolderInUse, MnemologError, Unavailable
 
@@ -43,18 +55,23 @@ __all__ = [
     "AsyncMemory",
     "AsyncUndoPlan",
     "Conflict",
+    "Context",
+    "ContextItem",
     "Conversation",
     "ConversationSummary",
     "Dropped",
     "Entry",
     "FolderInUse",
     "Forgotten",
+    "Given",
     "Hit",
     "Hits",
     "Invalid",
     "Learned",
     "Memory",
     "Message",
+    "MessageHit",
+    "MessageHits",
     "MnemologError",
     "NotAllowed",
     "NotFound",

@@ -50,6 +50,14 @@ class Hit(Entry):
 
 
 @dataclass(frozen=True, slots=True)
+class Given:
+    """A version of a memory, or a message, that the writer of an answer was given."""
+
+    id: str
+    version: int
+
+
+@dataclass(frozen=True, slots=True)
 class Message:
     """A message of a conversation. `number` is its place in the conversation, starting with 0.
 
@@ -63,6 +71,11 @@ class Message:
     created: datetime
     number: int
     withdrawn: bool = False
+    conversation: str = ""
+    user: str = ""
+    agent: str = ""
+    name: str | None = None
+    given: list[Given] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +88,7 @@ class ConversationSummary:
     messages: int
     created: datetime
     updated: datetime
+    title: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,14 +173,22 @@ def hits(said: Mapping[str, Any]) -> Hits:
 
 def message(said: Mapping[str, Any]) -> Message:
     """Return a message."""
-    fields = {name: said[name] for name in ("id", "role", "text", "metadata", "number")}
-    return Message(**fields, created=datetime.fromisoformat(said["created"]), withdrawn=said.get("withdrawn", False))
+    return Message(**parse_message_fields(said))
+
+
+def parse_message_fields(body: Mapping[str, Any]) -> Json:
+    """Return the fields of a `Message`. An older server sends fewer."""
+    fields = {name: body[name] for name in Message.__annotations__ if name in body}
+    given = None if body.get("given") is None else [Given(one["id"], one["version"]) for one in body["given"]]
+    return fields | {"created": datetime.fromisoformat(body["created"]), "given": given}
 
 
 def conversation(said: Mapping[str, Any]) -> ConversationSummary:
     """Return a conversation of a list."""
     created, updated = (datetime.fromisoformat(said[name]) for name in ("created", "updated"))
-    return ConversationSummary(said["name"], said["user"], said["agent"], said["messages"], created, updated)
+    return ConversationSummary(
+        said["name"], said["user"], said["agent"], said["messages"], created, updated, said.get("title")
+    )
 
 
 def version(said: Mapping[str, Any]) -> Version:

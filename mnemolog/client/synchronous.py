@@ -12,10 +12,11 @@ from itertools import count
 from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
-from mnemolog.client import learning, requests
+from mnemolog.client import learning, recall, requests
 from mnemolog.client.errors import TooLarge
 from mnemolog.client.learning import Learned, Origin, UndoPlan
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
+from mnemolog.client.recall import Context, MessageHits, Sources
 from mnemolog.client.requests import ClientRequest, Name
 from mnemolog.client.transport import FolderOptions, Token, Verify, open_transport
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
@@ -225,15 +226,52 @@ class Memory:
 
     # ---- conversations -----------------------------------------------------------------------------------------------
 
-    def conversation(self, name: Name, *, user: Name | None = None, agent: Name = "assistant") -> Conversation:
+    def conversation(
+        self, name: Name, *, user: Name | None = None, agent: Name = "assistant", title: str | None = None
+    ) -> Conversation:
         """Return the conversation with this name, which you choose. It need not exist yet."""
-        return Conversation(self, name, user, agent)
+        return Conversation(self, name, user, agent, title)
 
     def conversations(
         self, *, user: Name | None = None, agent: Name | None = None
     ) -> builtins.list[ConversationSummary]:
         """Return a user's conversations, the one with the newest message first."""
         return self._all(partial(requests.conversations, user=user, agent=agent))
+
+    def search_messages(  # noqa: PLR0913 -- what can be asked for, by name
+        self,
+        query: str,
+        *,
+        user: Name | None = None,
+        agent: Name = "assistant",
+        conversation: Name | None = None,
+        since: str | date | None = None,
+        until: str | date | None = None,
+        limit: int = 10,
+        prefer_user: bool = True,
+    ) -> MessageHits:
+        """Search what a person and an agent have said, best first. `since` and `until` are times or days, included.
+
+        The first search of a long history uses words only, while the messages are embedded; `missing` counts them.
+        """
+        among = {"user": user, "agent": agent, "conversation": conversation, "since": since, "until": until}
+        return self.send(recall.search_messages(query, limit=limit, prefer_user=prefer_user, **among))
+
+    def context(
+        self,
+        query: str,
+        *,
+        user: Name | None = None,
+        agent: Name = "assistant",
+        budget: int = 1_000,
+        prefer_user: bool = True,
+    ) -> Context:
+        """Return the memories and earlier messages that fit a query, as text of at most `budget` tokens."""
+        return self.send(recall.get_context(query, user=user, agent=agent, budget=budget, prefer_user=prefer_user))
+
+    def answers(self, id: Name) -> builtins.list[Message]:  # noqa: A002
+        """Return the messages that were added with this memory, or message, in `given`. Raises NotFound."""
+        return self._all(partial(recall.list_answers, id))
 
     # ---- the end -----------------------------------------------------------------------------------------------------
 
@@ -287,23 +325,44 @@ class Memory:
 class Conversation:
     """The messages between a user and an agent, in order."""
 
-    def __init__(self, memory: Memory, name: Name, user: Name | None, agent: Name) -> None:
+    def __init__(self, memory: Memory, name: Name, user: Name | None, agent: Name, title: str | None = None) -> None:
         """Use `Memory.conversation` to get one."""
         self._send, self._all = memory.send, memory._all  # noqa: SLF001 -- a part of it
+        self._title = title
         self._whose = {"user": user, "agent": agent}
         self.name = name if isinstance(name, str) else requests.format_name("name", name)
 
-    def add(self, role: str, text: str) -> Message:
-        """Add a message by "user", "assistant", "system" or "tool", and return it."""
-        return self.add_many([{"role": role, "text": text}])[0]
+    def add(
+        self,
+        role: str,
+        text: str,
+        *,
+        name: str | None = None,
+        title: str | None = None,
+        given: Sources | None = None,
+        metadata: Mapping[str, Any] | None = None,
+        created: str | date | None = None,
+    ) -> Message:
+        """Add a message by "user", "assistant", "system" or "tool", and return it.
+
+        `name` is its speaker, `title` the conversation's from now on. `given` records the context or the search
+        results that an answer was written with.
+        """
+        about = {"name": name, "title": title, "given": given, "metadata": metadata, "created": created}
+        return (self.add_many([{"role": role, "text": text, **about}]))[0]
+
+    def context(self, query: str, *, budget: int = 1_000, skip_last: int = 10, prefer_user: bool = True) -> Context:
+        """Like `Memory.context`, without this conversation's `skip_last` messages, which a prompt has anyway."""
+        options = {"budget": budget, "skip_last": skip_last, "prefer_user": prefer_user}
+        return self._send(recall.get_context(query, conversation=self.name, **options, **self._whose))
 
     def add_many(self, messages: Sequence[Mapping[str, Any]]) -> list[Message]:
-        """Add messages in this order. Each has `role` and `text`, and optionally `metadata` and `created`.
+        """Add messages in this order. Each has `role` and `text`, and what else `add` takes.
 
         Up to 200 messages and 4 MB are added together: if one is refused, all are.
         """
         added: list[Message] = []
-        for batch in requests.split_messages(messages):
+        for batch in requests.split_messages(recall.prepare_messages(messages, self._title)):
             page = self._send(requests.say(self.name, self._whose, batch))
             added += page
         return added

@@ -113,7 +113,17 @@ EXAMPLES: Mapping[str, Mapping[str, Any]] = {
         "created": _AT,
         "updated": _AT,
     },
-    "Utterance": {"id": _ID, "role": "user", "text": "Where is my order?", "metadata": {}, "created": _AT, "number": 0},
+    "Utterance": {
+        "id": _ID,
+        "role": "user",
+        "text": "Where is my order?",
+        "metadata": {},
+        "created": _AT,
+        "number": 0,
+        "conversation": "ticket-7",
+        "user": "ann",
+        "agent": "assistant",
+    },
     "People": {"items": [{"user": "ada", "memories": 12, "messages": 40, "spaces": 1, "sessions": 3}], "next": None},
     "Held": {"user": "ada", "hold": {"reason": "case 2026-17", "created": _AT}},
     "Person": {

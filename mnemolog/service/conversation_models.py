@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, Self, cast, get_args
+from typing import Annotated, Any, Literal, Self, cast, get_args
 
 from pydantic import BeforeValidator, Field
 
+from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
 from mnemolog.domain.ports.queries import MessageRow, Talk
 from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.domain.values.schema import Instant, Json
@@ -43,12 +44,18 @@ class ConversationName(RequestModel):
 
 
 class NewMessage(RequestModel):
-    """A message. `created` is when it was said, if that was earlier."""
+    """A message. `created` is when it was said, if that was earlier.
+
+    `name` is its speaker, `title` the conversation's from now on, `given` what its writer was given to answer with.
+    """
 
     role: Annotated[Role, BeforeValidator(_check_role)]
     text: Text
     metadata: Json | None = None
     created: Instant | None = None
+    name: Identifier | None = None
+    title: Identifier | None = None
+    given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] | None = None
 
 
 class NewMessages(ConversationName):
@@ -89,11 +96,16 @@ class Message(ResultModel, title="Utterance"):
     metadata: Json
     created: Timestamp
     number: int
+    conversation: str
+    user: str
+    agent: str
+    name: str | None = None
+    given: list[Given] | None = None
     withdrawn: bool = False
 
     @classmethod
-    def from_row(cls, row: MessageRow) -> Self:
-        """Return the message in a row of the views."""
+    def from_row(cls, row: MessageRow, **more: Any) -> Self:
+        """Return the message in a row of the views. `more` are the fields of a subclass."""
         return cls(
             id=row["id"],
             role=cast("Role", row["role"].lower()),
@@ -101,6 +113,12 @@ class Message(ResultModel, title="Utterance"):
             metadata=parse_metadata(row["metadata"]),
             created=_format_time(row),
             number=row["number"],
+            conversation=row["group"],
+            user=row["invoker"],
+            agent=row["agent"],
+            name=row.get("name"),
+            given=[Given(**one) for one in row["given"]] if "given" in row else None,
+            **more,
             withdrawn=row.get("withdrawn", False),
         )
 
@@ -127,6 +145,7 @@ class ConversationSummary(ResultModel, title="Conversation"):
     messages: int
     created: Timestamp
     updated: Timestamp
+    title: str | None = None
 
     @classmethod
     def from_talk(cls, talk: Talk) -> Self:
@@ -138,6 +157,7 @@ class ConversationSummary(ResultModel, title="Conversation"):
             messages=talk.messages,
             created=_format_time(talk.first),
             updated=_format_time(talk.last),
+            title=talk.title,
         )
 
 

@@ -9,6 +9,7 @@ from typing import Any, get_type_hints
 from pydantic import BaseModel
 
 from mnemolog.domain.values.outcomes import Reason
+from mnemolog.service.answers import Answers
 from mnemolog.service.context import Context
 from mnemolog.service.conversations import Conversations
 from mnemolog.service.erasure import Erasures
@@ -18,6 +19,7 @@ from mnemolog.service.memories import Memories
 from mnemolog.service.models import parse_request
 from mnemolog.service.people import People
 from mnemolog.service.ports import Ports
+from mnemolog.service.recall import Recall
 from mnemolog.service.undo import Undos
 from mnemolog.service.use_case import Signature, read_signature
 
@@ -29,6 +31,8 @@ class Services:
     conversations: Conversations
     learning: Learning
     undo: Undos
+    recall: Recall
+    answers: Answers
     people: People
     erasures: Erasures
 
@@ -38,6 +42,8 @@ class Services:
         self.conversations = Conversations(ports)
         self.learning = Learning(ports)
         self.undo = Undos(ports)
+        self.recall = Recall(ports)
+        self.answers = Answers(ports)
         self.people = People(ports)
         self.erasures = Erasures(ports)
 

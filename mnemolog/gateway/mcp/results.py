@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable
 from datetime import datetime
-from typing import Any, Self, TypeVar
+from typing import Any, ClassVar, Self, TypeVar
 
 from pydantic import BaseModel, Field
 from pydantic_core import to_json
@@ -19,6 +19,7 @@ _ENVELOPE_BYTES = 500
 class Excerpt(BaseModel, from_attributes=True):
     """Something with a text. `truncated` says what was left out, if anything."""
 
+    read_on: ClassVar[str] = "memory_history with start={start} shows more"
     text: str
     truncated: str | None = Field(None, exclude_if=lambda note: note is None)
 
@@ -27,7 +28,7 @@ class Excerpt(BaseModel, from_attributes=True):
         dropped = {name: type(self).model_fields[name].default for name, size in sizes.items() if size > length}
         notes = [f"{name} is too long to show" for name in dropped]
         if (end := start + length) < len(self.text):
-            notes.append(f"text has {len(self.text)} characters; memory_history with start={end} shows more")
+            notes.append(f"text has {len(self.text)} characters; {self.read_on.format(start=end)}")
         return self.model_copy(update={**dropped, "text": self.text[start:end], "truncated": "; ".join(notes) or None})
 
 
@@ -69,6 +70,25 @@ class FoundMemories(BaseModel):
     """The search results, best first."""
 
     memories: list[Found]
+
+
+class FoundMessage(Excerpt):
+    """A message of an earlier conversation; `name` is its speaker."""
+
+    read_on: ClassVar[str] = "a smaller limit shows more"
+    id: str
+    role: str
+    name: str | None = None
+    conversation: str
+    created: datetime
+    score: float
+
+
+class FoundMessages(BaseModel):
+    """The search results, best first. `missing` counts the messages that could be searched only by their words."""
+
+    messages: list[FoundMessage]
+    missing: int
 
 
 class Listed(BaseModel):

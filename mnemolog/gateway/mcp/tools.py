@@ -1,4 +1,4 @@
-"""The six MCP tools for agents.
+"""The MCP tools for agents.
 
 1. The user and the agent are set by the `Connection`, never by an argument. So a text that a model has read
    cannot make it reach another person's memories.
@@ -20,7 +20,7 @@ from mcp_types import ToolAnnotations
 from pydantic import BeforeValidator, Field
 from pydantic.json_schema import SkipJsonSchema
 
-from mnemolog.client import requests
+from mnemolog.client import recall, requests
 from mnemolog.client.requests import ClientRequest
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.gateway.mcp.results import (
@@ -28,6 +28,8 @@ from mnemolog.gateway.mcp.results import (
     Deleted,
     Found,
     FoundMemories,
+    FoundMessage,
+    FoundMessages,
     History,
     KeptMemory,
     Listed,
@@ -110,6 +112,7 @@ Data = Annotated[
 ]
 Id = Annotated[str, Field(min_length=1, description="A memory's id")]
 Start = Annotated[int, Field(ge=0, description="Where to go on in a truncated text"), _default_if_empty(0)]
+Day = Annotated[str, _default_if_empty(""), Field(description="A day such as 2026-03-31, which is included")]
 Limit = Annotated[int, Field(ge=1, le=MAX_ITEMS)]
 
 
@@ -137,6 +140,23 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
         caller = find_caller(ctx)
         found = await caller.send(requests.search(query, None, as_of=None, limit=limit, **caller.owner))
         return FoundMemories(memories=fit_results(Found, found))
+
+    @made.tool(title="Search conversations", annotations=_READS)
+    async def search_messages(
+        ctx: Context[Any, Any],
+        query: Annotated[str, Field(min_length=1, description="What you want to know")],
+        *,
+        conversation: Annotated[str, _default_if_empty(""), Field(description="Only this conversation")] = "",
+        since: Day = "",
+        until: Day = "",
+        limit: Annotated[Limit, _default_if_empty(10)] = 10,
+    ) -> FoundMessages:
+        """Find what was said in earlier conversations with the person, also imported ones."""
+        caller = find_caller(ctx)
+        among = {"conversation": conversation, "since": since, "until": until}
+        filters = {name: _parse_optional(value) for name, value in among.items()}
+        found = await caller.send(recall.search_messages(query, limit=limit, **filters, **caller.owner))
+        return FoundMessages(messages=fit_results(FoundMessage, found), missing=found.missing)
 
     @made.tool(title="List memories", annotations=_READS)
     async def list_memories(

@@ -111,6 +111,7 @@ class Embedded:
         )
         self._state_connection = state
         self._folding = CheckpointThread(folder.connection, folder.database)
+        self.store.on_attached = self._folding.committed
         applied = partial(watch.applied, "projector", self.projecting)
         self._projector = Projector(self.log, self.store, applied=applied)
         self._usage = folder.usage()

@@ -36,7 +36,7 @@ from mnemolog.domain.ports.queries import (
     TokenRow,
 )
 from mnemolog.domain.ports.retention import Category
-from mnemolog.domain.ports.search import FoundMemory, Ranked, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.search import FoundMemory, MessageAnswer, Ranked, SearchAnswer, SearchQuestion
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.domain.values.ids import make_id
@@ -388,6 +388,12 @@ class World:
         found = await self.search(scope, question.text, question.threshold or 0, question.limit)
         hits = [hit for hit in found if question.where is None or question.where.holds(said(hit.memory))]
         return SearchAnswer([Ranked(hit.memory, 1.0, hit.similarity) for hit in hits[: question.limit]])
+
+    async def find_messages(self, *_: object) -> MessageAnswer:
+        return MessageAnswer([])
+
+    async def find_both(self, *_: object) -> tuple[SearchAnswer, MessageAnswer]:
+        return SearchAnswer([]), MessageAnswer([])
 
     def behind(self) -> str:
         """Tell why search is behind."""

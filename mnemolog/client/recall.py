@@ -1,0 +1,126 @@
+"""The requests and results of both clients for searches in conversations, contexts, and what answers were given."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from mnemolog.client import models
+from mnemolog.client.errors import Invalid
+from mnemolog.client.models import Entry, Given, Json, Message, Page
+from mnemolog.client.requests import PAGE, ClientRequest, Name, make_request
+
+_QUERY_END = 50_000
+"""Characters that the server reads at each end of a query."""
+
+
+@dataclass(frozen=True, slots=True)
+class MessageHit(Message):
+    """A message that a search has found. `score`, from 0 to 1, orders the results of one search."""
+
+    score: float = 0.0
+
+
+class MessageHits(list[MessageHit]):
+    """Results, best first. `missing` counts the messages that could be searched only by their words."""
+
+    def __init__(self, items: Iterable[MessageHit] = (), missing: int = 0) -> None:
+        super().__init__(items)
+        self.missing = missing
+
+
+@dataclass(frozen=True, slots=True)
+class ContextItem(Given):
+    """A line of a context; `kind` is "memory" or "message". `text` is only a passage if the whole is long."""
+
+    kind: str
+    text: str
+    created: datetime
+    role: str | None
+    name: str | None
+    conversation: str | None
+    outdated: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    """`text` for a prompt, empty if nothing is known. `missing` counts what could be searched only by its words."""
+
+    text: str
+    items: list[ContextItem]
+    tokens: int
+    missing: int
+
+    def __str__(self) -> str:
+        """Return the text, so that a context can stand in an f-string."""
+        return self.text
+
+
+Sources = Context | Iterable[Entry | Message | Given | Mapping[str, Any]]
+"""What the writer of an answer was given: a context, results of searches, or mappings of `id` and `version`."""
+
+
+def search_messages(query: str, **arguments: Any) -> ClientRequest[MessageHits]:
+    """Search messages."""
+    return make_request("recall.search_messages", _parse_hits, query=_shorten(query), **arguments)
+
+
+def get_context(query: str, **arguments: Any) -> ClientRequest[Context]:
+    """Return the context for a turn."""
+    return make_request("recall.context", _parse_context, query=_shorten(query), **arguments)
+
+
+def list_answers(identifier: Name, after: str | None) -> ClientRequest[Page[Message]]:
+    """Return a page of the messages that were given a memory."""
+    return make_request("answers.page", models.page(models.message), id=identifier, limit=PAGE, after=after)
+
+
+def prepare_messages(messages: Sequence[Mapping[str, Any]], title: str | None) -> list[Mapping[str, Any]]:
+    """Return messages as they are sent: with `given` as ids and versions, and the title on the first."""
+    return [
+        _prepare_message(message, None if nth else title) if isinstance(message, Mapping) else message
+        for nth, message in enumerate(messages)
+    ]
+
+
+def _prepare_message(message: Mapping[str, Any], title: str | None) -> Json:
+    fields = {name: value for name, value in message.items() if value is not None}
+    if title is not None:
+        fields.setdefault("title", title)
+    if "given" in fields:
+        fields["given"] = _list_sources(fields["given"])
+    return fields
+
+
+def _list_sources(given: object) -> list[Json]:
+    match given:
+        case Context():
+            return _list_sources(given.items)
+        case Entry() | Given():
+            return [{"id": given.id, "version": given.version}]
+        case Message():
+            return [{"id": given.id, "version": 1}]
+        case {"id": identifier, "version": version}:
+            return [{"id": identifier, "version": version}]
+        case Iterable() if not isinstance(given, str | bytes | Mapping):
+            return [source for one in given for source in _list_sources(one)]
+    message = "given: pass the context or the results of a search themselves, or mappings of `id` and `version`"
+    raise Invalid(message)
+
+
+def _shorten(query: object) -> object:
+    too_long = isinstance(query, str) and len(query) > 2 * _QUERY_END
+    return f"{str(query)[:_QUERY_END]} {str(query)[-_QUERY_END:]}" if too_long else query
+
+
+def _parse_hits(body: Json) -> MessageHits:
+    hits = (MessageHit(**models.parse_message_fields(one), score=one["score"]) for one in body["items"])
+    return MessageHits(hits, body["missing"])
+
+
+def _parse_context(body: Json) -> Context:
+    items = [one | {"created": datetime.fromisoformat(one["created"])} for one in body["items"]]
+    parsed = [ContextItem(**{name: one[name] for name in ContextItem.__dataclass_fields__}) for one in items]
+    return Context(body["text"], parsed, body["tokens"], body["missing"])

@@ -1,0 +1,93 @@
+"""What an answer was given, and which answers were given something.
+
+A record is its writer's statement, and may name any id. So ids are resolved with the reader's rights.
+"""
+
+from __future__ import annotations
+
+from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd, get_version, is_current
+from mnemolog.domain.values.times import to_text
+from mnemolog.projections.recall.query import keep_ends
+from mnemolog.service.context import Context
+from mnemolog.service.conversation_models import Message, MessageId, MessagePage
+from mnemolog.service.conversations import Conversations
+from mnemolog.service.errors import missing
+from mnemolog.service.memories import Memories
+from mnemolog.service.memory_models import EntryId, SearchRequest
+from mnemolog.service.ownership import normalize_id
+from mnemolog.service.paging import ROWS_AT_ONCE, read_page
+from mnemolog.service.recall_models import AnswerQuery, GivenItem, GivenRecord, Status
+from mnemolog.service.use_case import UseCases, use_case
+
+_LONGEST_QUERY = 5_000
+
+
+class Answers(UseCases):
+    """The use cases of the field `given` of messages."""
+
+    @use_case()
+    async def page(self, ctx: Context, request: AnswerQuery) -> MessagePage:
+        """List the messages whose writers were given a memory or a message, oldest first."""
+        queries, noun = self.ports.queries, "memory"
+        identifier = normalize_id(request.id, noun)
+        source = await queries.memory(ctx.tenant, identifier) or await queries.message(ctx.tenant, identifier)
+        if source is None or not ctx.principal.sees(source["invoker"]):
+            raise missing(noun)
+        wanted = Filter(given=identifier, invoker=ctx.principal.user)
+        rows, cursor = await read_page(queries.messages, ctx.tenant, wanted, request.limit, request.after)
+        self.ports.record_usage(ctx, "list", len(rows), agent=source["agent"], invoker=source["invoker"])
+        return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
+
+    @use_case()
+    async def given(self, ctx: Context, request: MessageId) -> GivenRecord:
+        """Return what an answer was given, and what has become of it."""
+        answer = await Conversations(self.ports).get_row(ctx, request.id)
+        if "given" in answer:
+            items = [await self._resolve(ctx, one["id"], one["version"]) for one in answer["given"]]
+            return GivenRecord(source="recorded", query=None, items=items)
+        query, items = await self._find_question(ctx.tenant, answer), []
+        if query:
+            as_of = to_text(answer.get("said", answer["created"]))
+            search = SearchRequest(query=query, user=answer["invoker"], agent=answer["agent"], as_of=as_of)
+            hits = await Memories(self.ports).search(ctx, search)
+            items = [await self._resolve(ctx, hit.id, hit.version) for hit in hits.items]
+        return GivenRecord(source="reconstructed", query=query, items=items)
+
+    async def _resolve(self, ctx: Context, identifier: str, version: int) -> GivenItem:
+        status: Status
+        memory = await self.ports.queries.memory(ctx.tenant, identifier)
+        if memory is not None and ctx.principal.sees(memory["invoker"]):
+            status = "unchanged" if version == get_version(memory) else "changed"
+            text: str | None = memory["content"]
+            if not memory["text_version"] < version <= get_version(memory):
+                history = await Memories(self.ports).history(ctx, EntryId(id=identifier))
+                text = next((one.text for one in history.items if one.version == version), None)
+            if not is_current(memory, self.ports.clock()):
+                status = "retired"
+            return GivenItem(
+                id=identifier, version=version, status=status, kind="memory", text=text, current_text=memory["content"]
+            )
+        message = await self.ports.queries.message(ctx.tenant, identifier)
+        if message is None or not ctx.principal.sees(message["invoker"]):
+            return GivenItem(id=identifier, version=version, status="erased")
+        status = "withdrawn" if message.get("withdrawn") else "unchanged"
+        return GivenItem(
+            id=identifier,
+            version=version,
+            status=status,
+            kind="message",
+            text=message["content"],
+            conversation=message["group"],
+        )
+
+    async def _find_question(self, tenant: str, answer: MessageRow) -> str | None:
+        """Return the text of the person's last message before an answer."""
+        wanted = Filter(agent=answer["agent"], invoker=answer["invoker"], group=answer["group"], role="USER")
+        question, after = None, None
+        while rows := await self.ports.queries.messages(tenant, wanted, 0, ROWS_AT_ONCE, after):
+            for row in rows:
+                if row["number"] >= answer["number"]:
+                    return question
+                question = keep_ends(row["content"], _LONGEST_QUERY)
+            after = PageEnd(rows[-1]["created"], rows[-1]["id"])
+        return question

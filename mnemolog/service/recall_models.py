@@ -1,0 +1,109 @@
+"""Requests and results of searches in conversations, of contexts, and of what answers were given."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from pydantic import Field
+
+from mnemolog.domain.values.schema import Instant
+from mnemolog.service.conversation_models import Message, Role
+from mnemolog.service.models import DEFAULT_AGENT, Agent, Identifier, RequestModel, ResultModel, Text, Timestamp, User
+from mnemolog.service.paging import DEFAULT_LIMIT, MAX_LIMIT, Cursor, Limit
+
+Kind = Literal["memory", "message"]
+Status = Literal["unchanged", "changed", "retired", "withdrawn", "erased"]
+
+
+class RecallRequest(RequestModel):
+    """A query of any length. With `prefer_user`, the person's messages count more than the assistant's."""
+
+    query: Text
+    user: User = None
+    agent: Agent = DEFAULT_AGENT
+    prefer_user: bool = True
+
+
+class MessageSearchRequest(RecallRequest):
+    """Which messages to search: those said from `since` to `until`, both included. A day means all of it, in UTC."""
+
+    conversation: Identifier | None = None
+    since: Instant | None = None
+    until: Instant | None = None
+    limit: Annotated[int, Field(ge=1, le=100)] = 10
+
+
+class ContextRequest(RecallRequest):
+    """What to recall for a turn, in `budget` tokens. The `skip_last` messages of `conversation` are left out."""
+
+    budget: Annotated[int, Field(ge=0, le=1_000_000)] = 1_000
+    conversation: Identifier | None = None
+    skip_last: Annotated[int, Field(ge=0, le=MAX_LIMIT)] = 10
+
+
+class AnswerQuery(RequestModel):
+    """The memory, or the message, whose answers to list."""
+
+    id: str
+    limit: Limit = DEFAULT_LIMIT
+    after: Cursor = None
+
+
+class MessageHit(Message, title="MessageHit"):
+    """A search result. `score`, from 0 to 1, orders the results of one search."""
+
+    score: float
+
+
+class MessageHits(ResultModel):
+    """Results, best first. `missing` counts the messages that could be searched only by their words."""
+
+    items: list[MessageHit]
+    missing: int
+
+
+class ContextItem(ResultModel):
+    """A line of a context: a memory or a message. `text` is only a passage if the whole is long."""
+
+    id: str
+    version: int
+    kind: Kind
+    text: str
+    created: Timestamp
+    role: Role | None = None
+    name: str | None = None
+    conversation: str | None = None
+    outdated: bool = False
+
+
+class TurnContext(ResultModel):
+    """Text for a prompt, and its lines. `missing` counts what could be searched only by its words."""
+
+    text: str
+    items: list[ContextItem]
+    tokens: int
+    missing: int
+
+
+class GivenItem(ResultModel):
+    """Something that an answer was given: its `text` then, and now. What the reader may not see looks erased."""
+
+    id: str
+    version: int
+    status: Status
+    kind: Kind | None = None
+    text: str | None = None
+    current_text: str | None = None
+    conversation: str | None = None
+
+
+class GivenRecord(ResultModel):
+    """What an answer was given, as its writer has `recorded` it.
+
+    Without a record it is `reconstructed`, a guess: the memories that `query`, the person's last message before the
+    answer, would have found then.
+    """
+
+    source: Literal["recorded", "reconstructed"]
+    query: str | None
+    items: list[GivenItem]
