@@ -14,11 +14,11 @@ from pathlib import Path
 
 from mnemolog import Memory
 from mnemolog.client import MnemologError
-from mnemolog.client.bringing import bring, read
+from mnemolog.client.importer import import_items, read_exports
 
 
 def main(arguments: list[str]) -> int:
-    """Import a file, and keep what the user has said in it as memories, so that it can be searched."""
+    """Import a file, and search its messages."""
     parser = argparse.ArgumentParser(description="Import an export of conversations.")
     parser.add_argument("file", type=Path)
     parser.add_argument("--user", required=True, help="who the user in these conversations is")
@@ -27,15 +27,12 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--ask", default="Where will I live?", help="what to look for afterwards")
     options = parser.parse_args(arguments)
     try:
-        export = read(options.file)
         with Memory(options.memory, token=options.token) as memory:
-            report = bring(memory, export, user=options.user)
+            report = import_items(memory, read_exports([options.file]), user=options.user)
             print(f"{report.conversations} conversations, {report.messages} messages, {report.new_messages} new")
-            for name, messages in export.talks.items():
-                for number, message in enumerate(messages):
-                    if message.role == "user":
-                        memory.add(message.text, user=options.user, key=f"{name}/{number}", created=message.created)
-            for hit in memory.search(options.ask, user=options.user, limit=1):
+            for problem in report.problems:
+                print(problem, file=sys.stderr)
+            for hit in memory.search_messages(options.ask, user=options.user, limit=1):
                 print(f"{options.ask} {hit.text}")
     except MnemologError as error:
         sys.exit(str(error))

@@ -1,4 +1,4 @@
-"""`mnemolog demo`: a short story with both official SDKs, on a server that is started for it.
+"""`mnemolog demo`: a short story with `Memory` and both official SDKs, on a server that is started for it.
 
 All results that are printed come from the server. Its folder is deleted at the end.
 """
@@ -18,6 +18,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from mnemolog.client import Memory
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
 from mnemolog.runtime.settings.settings import Settings
@@ -34,21 +35,22 @@ _TEXT_WIDTH = 90
 
 def demo() -> int:
     """Run the whole story on an embedded server; return 0 if every step succeeded."""
-    sdks = _sdks()
+    sdks = _import_sdks()
     with tempfile.TemporaryDirectory(prefix="mnemolog-demo-") as folder, ExitStack() as stopping:
         data = Path(folder) / "data"
         _say("1. One command is the whole service: mnemolog serve --data DIR")
-        server = _started(stopping, data)
+        server = _start_server(stopping, data)
         _note(f"listening on {server.url}; no other server is needed")
-        _conversation(sdks, server)
-        client = _memories(sdks, server)
-        _kill(stopping, server, client)
-        _erasure(client, data)
-    _say("That was all of it. `mnemolog serve` starts your own; the README has both SDKs' snippets.")
+        _show_recall(server)
+        _show_sessions(sdks, server)
+        client = _show_search(sdks, server)
+        _show_kill(stopping, server, client)
+        _show_erasure(client, data)
+    _say("That was all of it. Next: docs/tutorial.md for your own chat, docs/integrations.md for MCP and frameworks.")
     return 0
 
 
-def _started(stopping: ExitStack, data: Path, port: int = 0) -> ServerProcess:
+def _start_server(stopping: ExitStack, data: Path, port: int = 0) -> ServerProcess:
     """Start a server that is stopped at the end, also if the demo is interrupted while it starts."""
     server = ServerProcess(data, port=port)
     stopping.callback(server.stop)
@@ -64,10 +66,11 @@ class Running(NamedTuple):
 
 def story(server: Running | ServerProcess) -> int:
     """Run the steps that work on any runtime, on a running server; return 0 if all succeeded."""
-    sdks = _sdks()
+    sdks = _import_sdks()
     _say(f"1. A gateway of the distributed runtime: {server.url}")
-    _conversation(sdks, server)
-    _memories(sdks, server)
+    _show_recall(server)
+    _show_sessions(sdks, server)
+    _show_search(sdks, server)
     _say("That was all of it.")
     return 0
 
@@ -80,7 +83,7 @@ class _Sdks(NamedTuple):
     spaces: Any
 
 
-def _sdks() -> _Sdks:
+def _import_sdks() -> _Sdks:
     # Both SDKs use plain HTTP here, but only to this machine. OAuth libraries require this variable for that.
     os.environ["OAUTHLIB_INSECURE_TRANSPORT"] = "1"
     # Hide the SDKs' own warnings, such as deprecations.
@@ -93,9 +96,26 @@ def _sdks() -> _Sdks:
         raise Unavailable(message) from error
 
 
-def _conversation(sdks: _Sdks, server: Running | ServerProcess) -> None:
+def _show_recall(server: Running | ServerProcess) -> None:
+    _say("2. A chat that remembers, through mnemolog's own client")
+    token = run_json("tokens", "create", "--tenant", "acme", "--data", str(server.data))["token"]
+    with Memory(server.url, token=token) as memory:
+        allergy = memory.add("Ann's daughter is allergic to peanuts.", user="ann")
+        memory.conversation("monday", user="ann").add("user", "My daughter is called Mia, and she loves lemon cake.")
+        talk, question = memory.conversation("friday", user="ann"), "What should I bake for my daughter?"
+        talk.add("user", question)
+        context = talk.context(question, budget=200)
+        _note(f"in a new conversation Ann asks {question!r}; one call gives {context.tokens} tokens for the prompt:")
+        for line in context.text.splitlines():
+            _note(f"  {line}")
+        talk.add("assistant", "A lemon cake for Mia, without peanuts.", given=context)
+        for answer in memory.answers(allergy.id):
+            _note(f"the log records that the answer {answer.text!r} was given the allergy")
+
+
+def _show_sessions(sdks: _Sdks, server: Running | ServerProcess) -> None:
     datarobot, spaces = sdks.datarobot, sdks.spaces
-    _say("2. A conversation, through DataRobot's SDK")
+    _say("3. A conversation, through DataRobot's SDK")
     token = run_json("tokens", "create", "--tenant", "acme", "--user", "ann", "--data", str(server.data))
     datarobot.Client(endpoint=f"{server.url}/api/v2", token=token["token"])
     space = spaces.MemorySpace.create(description="Customer support", llm_model_name="gpt-4o")
@@ -115,9 +135,9 @@ def _conversation(sdks: _Sdks, server: Running | ServerProcess) -> None:
         _note(f"  [{event.sequence_id}] {event.emitter_type}: {event.body['content']}")
 
 
-def _memories(sdks: _Sdks, server: Running | ServerProcess) -> Any:
+def _show_search(sdks: _Sdks, server: Running | ServerProcess) -> Any:
     sap = sdks.sap
-    _say("3. Memories, and a search by meaning, through SAP's SDK")
+    _say("4. Memories, and a search by meaning, through SAP's SDK")
     made = run_json("clients", "create", "--tenant", "acme", "--data", str(server.data))
     config = sap.AgentMemoryConfig(
         base_url=server.url,
@@ -140,17 +160,17 @@ def _memories(sdks: _Sdks, server: Running | ServerProcess) -> Any:
     return client
 
 
-def _kill(stopping: ExitStack, server: ServerProcess, client: Any) -> None:
-    _say("4. kill -9, and start again")
+def _show_kill(stopping: ExitStack, server: ServerProcess, client: Any) -> None:
+    _say("5. kill -9, and start again")
     port = int(server.url.rsplit(":", 1)[1])
     server.kill()
-    _started(stopping, server.data, port)
+    _start_server(stopping, server.data, port)
     count = client.count_memories(agent_id="geographer", invoker_id="ann")
     _note(f"all {count} memories are there: what was acknowledged was on disk")
 
 
-def _erasure(client: Any, data: Path) -> None:
-    _say("5. Deleting a memory erases it; the log shows that it was there, and no longer what it said")
+def _show_erasure(client: Any, data: Path) -> None:
+    _say("6. Deleting a memory erases it; the log shows that it was there, and no longer what it said")
     (wolf,) = client.list_memories(
         agent_id="geographer",
         invoker_id="ann",
@@ -159,11 +179,11 @@ def _erasure(client: Any, data: Path) -> None:
     client.delete_memory(wolf.id)
     _note("the log of facts, newest last:")
     for line in run("log", "show", "--last", "6", "--json", "--data", str(data)).splitlines():
-        _note(f"  {_shown(json.loads(line))}")
+        _note(f"  {_format_fact(json.loads(line))}")
     _note("of the erased fact its place, its link in the hash chain and its null record are left, and no word of it")
 
 
-def _shown(record: dict[str, Any]) -> str:
+def _format_fact(record: dict[str, Any]) -> str:
     """Return a fact as a line: its offset, type, actor and the beginning of its content."""
     if record["value"] is None:
         return f"{record['offset']:>3}  null record: the fact {record['key'][-38:]} is gone"
@@ -193,10 +213,10 @@ def add_demo(parser: argparse.ArgumentParser) -> None:
 def _run_demo(settings: Settings, options: argparse.Namespace) -> int:
     if options.url:
         return story(Running(options.url.rstrip("/"), settings.data))
-    signal.signal(signal.SIGTERM, _terminated)
+    signal.signal(signal.SIGTERM, _exit_on_signal)
     return demo()
 
 
-def _terminated(number: int, _: object) -> None:
+def _exit_on_signal(number: int, _: object) -> None:
     """Exit as the signal would end the process, but stop the server first."""
     raise SystemExit(128 + number)

@@ -24,41 +24,45 @@ from mnemolog.runtime.settings.loading import at_home, load
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
 _COMMANDS = {
-    "serve": "run the server: everything in one process, or a gateway of the distributed runtime",
-    "console": "print a link that opens the console in a browser, once",
-    "demo": "watch a short, real story through both SDKs",
-    "clients": "OAuth2 clients, for SAP's SDK and others",
-    "tokens": "API tokens for programs and people",
-    "keys": "keys that sign commands on Kafka",
-    "import": "import chats and memories from ChatGPT, Claude, Mem0, or JSON messages",
-    "undo": "take back what a writer or a conversation has done",
+    "add": "store a memory",
+    "search": "search a person's memories or conversations",
+    "list": "list memories",
+    "context": "print what fits a question, as text for a prompt",
+    "import": "import chats and memories from ChatGPT, Claude, Mem0, CSV, Markdown and others",
     "mcp": "give an agent its memory as tools, over standard input and output",
+    "console": "print a link that opens the console in a browser, once",
+    "serve": "run the server: everything in one process, or a gateway of the distributed runtime",
+    "people": "all data of one person: show, export, hold, erase",
+    "undo": "take back what a writer or a conversation has done",
+    "models": "the embedding models",
+    "tokens": "API tokens for programs and people",
+    "backup": "copy a data folder, also while its server runs; on Kafka, export the log instead",
+    "restore": "create a data folder from a backup, without what was erased since",
+    "demo": "watch a chat that remembers, both SDKs, a kill -9 and an erasure",
+    "clients": "OAuth2 clients, for SAP's SDK and others",
+    "keys": "keys that sign commands on Kafka",
     "log": "the log of facts",
     "topics": "the topics in Kafka",
     "projections": "the state views",
     "vectors": "the search index",
-    "models": "the embedding models",
     "publish": "publish commands from a file of JSON Lines, and report their outcomes",
     "outcomes": "the outcomes of commands",
     "config": "the settings",
     "worker": "run a role of the distributed runtime until it is told to stop",
-    "people": "all data of one person: show, export, hold, erase",
     "retention": "retention policies, and what is waiting to be erased",
     "erase": "erase something at once, without a grace period",
     "audit": "show what was known in the past, and check that nothing was altered",
-    "backup": "copy a data folder, also while its server runs; on Kafka, export the log instead",
-    "restore": "create a data folder from a backup, without what was erased since",
     "erasures": "the list of what was erased, hidden and revoked; a restored log needs it",
 }
 """Each command with its description. The module of the same name has its `add_…` function."""
 _MODULES = {"import": "imports", "audit": "audit.show"}
 _EPILOG = """\
 A first session:
-  mnemolog models get                  download the embedding model, once
-  mnemolog serve                       start the server; the first time it prints a token. Leave it running
-  mnemolog tokens create               let another program in
-  mnemolog clients create              let a SAP agent_memory client in
-  mnemolog log show                    see what was written, fact by fact
+  mnemolog models get                          download the embedding model, once
+  mnemolog add "Ann likes tea." --user ann     store a memory in ./mnemolog-data
+  mnemolog search drinks --user ann            find it by its meaning
+  mnemolog console                             see it in a browser
+  mnemolog serve                               serve it over HTTP and MCP; the first start prints a token
 
 `mnemolog help COMMAND` shows a command's options. Settings come from options, MNEMOLOG_* variables and a TOML file
 (--config); `mnemolog config show` lists them.

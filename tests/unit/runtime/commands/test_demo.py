@@ -31,7 +31,7 @@ def wait(*_):
     time.sleep(60)
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs begin with it ignored
-demo.ServerProcess, demo._sdks, demo._conversation, demo._say = Server, lambda: None, wait, lambda _: None
+demo.ServerProcess, demo._import_sdks, demo._show_recall, demo._say = Server, lambda: None, wait, lambda _: None
 demo._note = demo._say
 sys.exit(main(["demo"]))
 """

@@ -1,0 +1,38 @@
+"""`mnemolog add`: store a memory."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+
+from mnemolog.cli.connection import open_memory
+from mnemolog.cli.memories import (
+    add_owner_options,
+    find_owner,
+    parse_object,
+    print_json,
+    print_row,
+)
+from mnemolog.domain.text_files import text_of
+from mnemolog.runtime.settings.settings import Settings
+
+
+def add_add(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog add`."""
+    parser.add_argument("text", metavar="TEXT", help="what to remember; - reads standard input")
+    parser.add_argument("--key", help="a name of yours; replaces the memory that has it")
+    parser.add_argument("--metadata", type=parse_object, metavar="JSON", help="an object to store with it")
+    add_owner_options(parser)
+    parser.set_defaults(run=run)
+
+
+def run(settings: Settings, options: argparse.Namespace) -> int:
+    """Store the memory, and print its id."""
+    text = text_of(sys.stdin.buffer.read()) if options.text == "-" else options.text
+    with open_memory(settings, options) as memory:
+        entry = memory.add(text, key=options.key, metadata=options.metadata, **find_owner(options))
+    if options.json:
+        print_json(entry)
+    else:
+        print_row(entry.id)
+    return 0

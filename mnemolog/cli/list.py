@@ -1,0 +1,45 @@
+"""`mnemolog list`: list memories, oldest first."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+
+from mnemolog.cli.connection import add_connection_options
+from mnemolog.cli.memories import (
+    open_existing,
+    parse_object,
+    print_json,
+    print_row,
+)
+from mnemolog.cli.terminal.options import count
+from mnemolog.client import Entry
+from mnemolog.runtime.settings.settings import Settings
+
+
+def add_list(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog list`."""
+    parser.add_argument("--user", help="only this person's")
+    parser.add_argument("--agent", help="only this agent's")
+    parser.add_argument("--where", type=parse_object, metavar="JSON", help="a condition on the metadata")
+    parser.add_argument("--limit", type=count, default=sys.maxsize, help="the most results (default: all)")
+    add_connection_options(parser)
+    parser.set_defaults(run=run)
+
+
+def run(settings: Settings, options: argparse.Namespace) -> int:
+    """Print the memories."""
+    entries: list[Entry] = []
+    with open_existing(settings, options) as memory:
+        after = None
+        while limit := min(options.limit - len(entries), 1_000):
+            page = memory.list(user=options.user, agent=options.agent, where=options.where, limit=limit, after=after)
+            entries += page
+            if (after := page.next) is None:
+                break
+    if options.json:
+        print_json(entries)
+    else:
+        for entry in entries:
+            print_row(entry.id, entry.created.date(), entry.user, entry.text)
+    return 0

@@ -1,0 +1,67 @@
+"""What `mnemolog add`, `search`, `list` and `context` share."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from contextlib import AbstractContextManager
+from dataclasses import asdict
+from datetime import datetime
+from typing import Any
+
+from mnemolog.cli.connection import add_connection_options, find_server, memory_exists, open_memory
+from mnemolog.cli.terminal.tables import escaped
+from mnemolog.client import Memory
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.runtime.settings.settings import Settings
+
+
+def add_owner_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options that say whose memory is meant, and where it is."""
+    parser.add_argument("--user", help="whose memory it is (default: the token's user; `local` in a data folder)")
+    parser.add_argument("--agent", default="assistant", help="the agent that keeps it (default assistant)")
+    add_connection_options(parser)
+
+
+def find_owner(options: argparse.Namespace) -> dict[str, Any]:
+    """Return the arguments `user` and `agent`."""
+    nobody = options.user is None and not find_server(options)
+    return {"user": "local" if nobody else options.user, "agent": options.agent}
+
+
+def open_existing(settings: Settings, options: argparse.Namespace) -> AbstractContextManager[Memory]:
+    """Open the memory to read it, so that a mistyped path makes no folder. Raises Unavailable."""
+    if not memory_exists(settings, options):
+        message = f"there is no memory in {settings.data}; name its folder with --data, or a server with --to"
+        raise Unavailable(message)
+    return open_memory(settings, options)
+
+
+def parse_object(text: str) -> dict[str, Any]:
+    """Parse an option that is a JSON object. Raises ArgumentTypeError."""
+    try:
+        value = json.loads(text)
+    except (ValueError, RecursionError):
+        value = None
+    if not isinstance(value, dict):
+        message = """must be a JSON object, such as '{"topic": "food"}'"""
+        raise argparse.ArgumentTypeError(message)
+    return value
+
+
+def print_json(result: object) -> None:
+    """Print results of the client as one line of JSON."""
+    text = json.dumps(result, default=lambda one: one.isoformat() if isinstance(one, datetime) else asdict(one))
+    sys.stdout.write(f"{text}\n")
+
+
+def print_row(*cells: object) -> None:
+    """Print one line with tabs between its cells, whatever characters they contain."""
+    sys.stdout.write("\t".join(escaped(str(cell)) for cell in cells) + "\n")
+
+
+def warn_of_missing(count: int) -> None:
+    """Say that the newest texts could not be searched by meaning yet."""
+    if count:
+        sys.stderr.write(f"mnemolog: not yet indexed by meaning: {count:,}\n")

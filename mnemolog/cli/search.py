@@ -1,0 +1,51 @@
+"""`mnemolog search`: search a person's memories or conversations."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+
+from mnemolog.cli.memories import (
+    add_owner_options,
+    find_owner,
+    open_existing,
+    parse_object,
+    print_json,
+    print_row,
+    warn_of_missing,
+)
+from mnemolog.cli.terminal.options import count
+from mnemolog.runtime.settings.settings import Settings
+
+
+def add_search(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog search`."""
+    parser.add_argument("query", metavar="QUERY", help="what to look for")
+    parser.add_argument("--limit", type=count, default=10, help="the most results (default 10)")
+    either = parser.add_mutually_exclusive_group()
+    either.add_argument("--messages", action="store_true", help="search conversations instead of memories")
+    either.add_argument("--where", type=parse_object, metavar="JSON", help="a condition on the metadata")
+    add_owner_options(parser)
+    parser.set_defaults(run=run)
+
+
+def run(settings: Settings, options: argparse.Namespace) -> int:
+    """Print the hits, best first."""
+    arguments = {"limit": options.limit, **find_owner(options)}
+    with open_existing(settings, options) as memory:
+        if options.messages:
+            messages = memory.search_messages(options.query, **arguments)
+            rows = [(hit.conversation, hit.created.date(), f"{hit.name or hit.role}: {hit.text}") for hit in messages]
+        else:
+            memories = memory.search(options.query, where=options.where, **arguments)
+            rows = [(hit.id, hit.created.date(), hit.text) for hit in memories]
+    hits = messages if options.messages else memories
+    if options.json:
+        print_json(hits)
+    else:
+        for row in rows:
+            print_row(*row)
+    if not hits and options.user is None:
+        sys.stderr.write("mnemolog: nothing was found; --user says whose memory is searched\n")
+    warn_of_missing(hits.missing)
+    return 0
