@@ -22,6 +22,7 @@ x-settings: &settings
   MNEMOLOG_LOG_FORMAT: json
   MNEMOLOG_EXTRACT_URL:
   MNEMOLOG_EXTRACT_MODEL:
+  MNEMOLOG_LEARN_AFTER:
   MNEMOLOG_METRICS_TOKEN_FILE: /secrets/metrics-token
 
 x-mnemolog: &mnemolog
@@ -181,6 +182,7 @@ services:
     environment:
       <<: *settings
       MNEMOLOG_TOKEN_KEY_FILE: /signing/token-key
+      MNEMOLOG_EXTRACT_KEY:
     volumes: ["secrets:/secrets:ro", "signing:/signing:ro"]
     ports: ["127.0.0.1:8080:8080"]
     healthcheck:

@@ -14,7 +14,7 @@ from mnemolog.projections.owned import Place, Source, find_agents, merge_pages
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
-_PAGE = 500
+_PAGE = 1_000
 
 
 class WaitingConversation(NamedTuple):
@@ -90,15 +90,13 @@ class Provenance:
         memories, messages = [row for row in rows if "role" not in row], [row for row in rows if "role" in row]
         return cast("Sequence[MemoryRow]", memories), cast("Sequence[MessageRow]", messages)
 
-    async def find_waiting(self, partition: int, before: int) -> Sequence[WaitingConversation]:
-        """Return the conversations with a message that has waited for the worker since before a time (µs)."""
-        found: dict[WaitingConversation, None] = {}
-        after: Place = (before, "")
-        while page := await self._store.page(partition, keys.UNLEARNED, limit=_PAGE, newest_first=True, after=after):
-            for _, key, row in page:
-                found[WaitingConversation(tenant_of(key), row["agent"], row["invoker"], row["group"])] = None
-            after = page[-1][:2]
-        return list(reversed(found))
+    async def find_waiting(
+        self, partition: int, before: int, after: Place | None
+    ) -> tuple[Sequence[WaitingConversation], Place | None]:
+        """Return conversations with a message that has waited since before a time (µs), and where more follow."""
+        page = await self._store.page(partition, keys.UNLEARNED, limit=_PAGE, after=after)
+        due = [(tenant_of(key), row["agent"], row["invoker"], row["group"]) for at, key, row in page if at < before]
+        return [WaitingConversation(*one) for one in dict.fromkeys(due)], page[-1][:2] if len(due) == _PAGE else None
 
     async def read_costs(self, tenant: str, since: int) -> Sequence[tuple[int, str, int]]:
         """Return time, first message and tokens of the pieces that were read since a time (µs)."""

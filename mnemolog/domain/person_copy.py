@@ -77,7 +77,8 @@ def _by_agent(title: str, rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
         yield from _headed(f"{title}: {agent}")
         for row in kept:
             said = f"{row['role'].lower()}: " if "role" in row else ""
-            yield f"- {_day(row)}  {said}{row['content']}"
+            state = row.get("retired") or ("withdrawn" if row.get("withdrawn") else None)
+            yield f"- {_day(row)}  {said}{row['content']}" + (f" ({state})" if state else "")
             for old in _old(row, "content"):
                 yield f"  until {_day(old, 'until')}: {old['content']}"
         yield ""

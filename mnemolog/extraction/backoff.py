@@ -20,6 +20,11 @@ class Backoff:
         """Whether it is too early."""
         return time.monotonic() < self.until
 
+    @property
+    def stale(self) -> bool:
+        """Whether the rest ended so long ago that it can be forgotten."""
+        return time.monotonic() > self.until + _LONGEST
+
     def rest(self, at_least: float = 0.0) -> None:
         """Note another failure."""
         self.seconds = max(min(2 * self.seconds, _LONGEST), _FIRST, at_least)

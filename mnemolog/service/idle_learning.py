@@ -13,6 +13,7 @@ from mnemolog.domain.ports.queries import Filter, MessageRow
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import SECOND
 from mnemolog.extraction.backoff import Backoff
+from mnemolog.projections.owned import Place
 from mnemolog.projections.provenance import Provenance, WaitingConversation
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
@@ -30,25 +31,35 @@ class IdleLearning:
 
     def __init__(self, learner: Learner, provenance: Provenance, clock: Callable[[], int], idle: float) -> None:
         self._learner, self._provenance, self._clock, self._idle = learner, provenance, clock, int(idle * SECOND)
-        self._backoffs: dict[WaitingConversation, Backoff] = {}
+        self._backoffs: dict[int, Backoff] = {}  # by hash, so that no erased name stays here
+        self._cursors: dict[int, Place | None] = {}
 
     async def learn_due(self, partitions: Iterable[int]) -> None:
-        """Learn from the idle conversations that are not resting. Raises Unavailable."""
-        before = self._clock() - self._idle
-        waiting = [talk for one in partitions for talk in await self._provenance.find_waiting(one, before)]
-        self._backoffs = {talk: self._backoffs.get(talk) or Backoff() for talk in waiting}
-        for talk, backoff in self._backoffs.items():
-            try:
-                if not backoff.resting:
-                    await self._learn(talk, before)
-            except ServiceError as error:
-                backoff.rest(error.retry_after or 0)
-                _log.warning("a conversation of %s waits for %d s: %s", talk.tenant, backoff.seconds, error)
-                if error.reason is Failure.AWAY:  # the others would fare no better now
-                    return
-            except Unavailable:
-                backoff.rest()
-                raise
+        """Learn from the next idle conversations; a long backlog takes several calls. Raises Unavailable."""
+        self._backoffs = {name: backoff for name, backoff in self._backoffs.items() if not backoff.stale}
+        for one in partitions:
+            before = self._clock() - self._idle
+            waiting, self._cursors[one] = await self._provenance.find_waiting(one, before, self._cursors.get(one))
+            for talk in waiting:
+                if not await self._try(talk, before):
+                    break
+
+    async def _try(self, talk: WaitingConversation, before: int) -> bool:
+        """Learn unless the conversation rests. Return False if others would fare no better now."""
+        backoff = self._backoffs.setdefault(hash(talk), Backoff())
+        if backoff.resting:
+            return True
+        try:
+            await self._learn(talk, before)
+        except ServiceError as error:
+            backoff.rest(error.retry_after or 0)
+            _log.warning("a conversation of %s waits for %d s: %s", talk.tenant, backoff.seconds, error)
+            return error.reason is not Failure.AWAY
+        except Unavailable:
+            backoff.rest()
+            raise
+        del self._backoffs[hash(talk)]
+        return True
 
     async def _learn(self, talk: WaitingConversation, before: int) -> None:
         newest = await self._learner.queries.latest_messages(talk.tenant, Filter(talk.agent, talk.user, talk.name), 1)
