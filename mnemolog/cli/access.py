@@ -23,6 +23,7 @@ from mnemolog.cli.terminal import secret_file
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.options import as_json, common
 from mnemolog.cli.terminal.tables import read_by_a_person, table
+from mnemolog.cli.token_names import make_token_id
 from mnemolog.domain.aggregates.access import (
     ClientTarget,
     CreateClient,
@@ -131,6 +132,8 @@ async def _create(hand: Operator, settings: Settings, options: argparse.Namespac
     roles = list(dict.fromkeys(options.role or []))
     if options.kind == "tokens":
         identifier = f"t-{secrets.token_hex(6)}"
+        if options.name is not None:
+            identifier = await make_token_id(hand.people, options.tenant, options.name, options.user)
         given: dict[str, Any] = {"roles": roles, "ends": _end(options.expires)}
         if options.user is not None:
             NewToken(user=options.user)  # refuses invalid names

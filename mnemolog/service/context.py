@@ -34,6 +34,8 @@ class Principal:
     user: str | None = None
     rights: frozenset[Right] = frozenset()
     opens_as: str = ""
+    inspecting: bool = False
+    """Somebody uses the console, perhaps with an agent's credential: their searches are not the agent's."""
 
     @property
     def speaker(self) -> str:

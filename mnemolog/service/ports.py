@@ -60,6 +60,8 @@ class Ports:
     ) -> None:
         """Add a read to the usage log: what was read, and how many results it had."""
         if self.recorder is not None:
+            if action == "search" and ctx.principal.inspecting:
+                action = "audit"
             scope = UsageScope(agent, invoker, stream)
             self.recorder.used(ctx.tenant, ctx.principal.actor, action, scope, found, query)
 

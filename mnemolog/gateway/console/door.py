@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+from dataclasses import replace
 from typing import Any, cast
 
 import jwt
@@ -51,7 +52,7 @@ class ConsoleAuth:
     """The sessions of one process. They are signed, so gateways with the same key accept each other's."""
 
     def __init__(self, gateway: Gateway) -> None:
-        """Credentials are looked up by the ports of `face`."""
+        """Credentials are looked up by the ports of `gateway`."""
         self._gateway = gateway
         self._key = hmac.digest(gateway.settings.token_key, b"mnemolog console session", "sha256")
         self._login = IssuerLogin(gateway)
@@ -62,13 +63,13 @@ class ConsoleAuth:
         """Return who sends a request. Raises Problem if it does not come from the console, or nobody is signed in."""
         _refuse_others(request)
         if gateway.settings.no_auth:
-            return await authenticate(gateway, request, entrance)
+            return replace(await authenticate(gateway, request, entrance), inspecting=True)
         if entrance == "open":
             return NOBODY
         found = await self._signed_in(request)
         if found is None:
             raise Problem(Failure.UNAUTHENTICATED, "nobody is signed in, or not any more")
-        return found[0]
+        return replace(found[0], inspecting=True)
 
     def operations(self) -> tuple[Operation, ...]:
         """Return the routes to sign in and out. Only the console uses them."""

@@ -77,14 +77,12 @@ async def only_tenant(queries: StoreQueries, default: str) -> str:
     return tenants[0] if tenants else default
 
 
-def greet(folder: Path, url: str, queries: StoreQueries, default: str) -> None:
-    """Print a link when the server starts, but only to a terminal: logs are stored, and others can read them."""
-    if not sys.stdout.isatty():
-        return
+def print_link(folder: Path, url: str, queries: StoreQueries, default: str) -> None:
+    """Print a link for the only tenant, or the reason why there is none."""
     try:
         link = Links(folder).link(url, asyncio.run(only_tenant(queries, default)))
-        said = f"The console, once and within ten minutes:\n\n  {link}\n"
+        text = f"This link opens the console once, within ten minutes (`mnemolog console` makes another):\n\n  {link}\n"
     except MnemologError as error:
-        said = f"The console is at {url}/console; {error}"
-    sys.stdout.write(f"{said}\n")
+        text = f"The console is at {url}/console; {error}"
+    sys.stdout.write(f"{text}\n")
     sys.stdout.flush()

@@ -30,6 +30,7 @@ from mnemolog.runtime.operator import accepted, envelope_of
 from mnemolog.runtime.settings.settings import Settings
 
 _ADDRESS = "server.url"
+_FIRST_NAME = "first-token"
 _PROGRAM = (
     "from mnemolog import Memory; memory = Memory();"
     ' memory.add("Ann prefers dark mode.", user="ann");'
@@ -75,7 +76,7 @@ async def closed(settings: Settings, queries: StoreQueries, folder: Folder, tena
 def first_token(commands: Commands, tenant: str = DEFAULT) -> str:
     """Create an API token for programs of a tenant, and return it. Raises CommandRejected, Unavailable."""
     secret = secrets.token_urlsafe(32)
-    target = NewTokenTarget(token=f"t-{secrets.token_hex(6)}", token_sha256=hashlib.sha256(secret.encode()).hexdigest())
+    target = NewTokenTarget(token=_FIRST_NAME, token_sha256=hashlib.sha256(secret.encode()).hexdigest())
     command = CreateToken(target=target, parts=(NewToken(),))
     accepted(asyncio.run(commands.submit(envelope_of(tenant, command))))
     return secret
@@ -96,7 +97,7 @@ def welcome(commands: Commands, url: str, tenant: str = DEFAULT) -> None:
         sys.stdout.write(
             f"Paste it into another terminal; then this keeps a memory and finds it:\n\n  {_first_program()}\n\n"
         )
-    sys.stdout.write(f"In a browser: {url}/ shows what is remembered (paste the token), {url}/docs the API\n")
+    sys.stdout.write(f"The API is described at {url}/docs\n")
     sys.stdout.flush()
 
 

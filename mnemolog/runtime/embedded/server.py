@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable
 
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.console.links import greet
+from mnemolog.runtime.console.links import print_link
 from mnemolog.runtime.data_folder import Folder, check_clock
 from mnemolog.runtime.embedded.first_start import closed, found_at, wanted, welcome
 from mnemolog.runtime.embedded.parts import Parts
@@ -54,7 +55,9 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
 def _print_access(settings: Settings, folder: Folder, parts: Parts, url: str, *, first: bool) -> None:
     """Print a link to the console, and a token if nobody could come in otherwise."""
     queries, tenant = StoreQueries(parts.core.store), choose_tenant(folder, DEFAULT)
-    if settings.console == "on" and not settings.no_auth:
-        greet(folder.path, url, queries, tenant)
-    if first or asyncio.run(closed(settings, queries, folder, tenant)):
+    needs_token = first or asyncio.run(closed(settings, queries, folder, tenant))
+    if needs_token:
         welcome(parts.core, url, tenant)
+    # Others may read a log, so it gets a link only together with the first token.
+    if settings.console == "on" and not settings.no_auth and (needs_token or sys.stdout.isatty()):
+        print_link(folder.path, url, queries, tenant)

@@ -1,0 +1,44 @@
+"""Names of API tokens.
+
+A token's name is its id, so every fact that it writes has the name, also after it is revoked. No erasure removes the
+author of a fact: a name must be that of a program, never of a person.
+"""
+
+from __future__ import annotations
+
+import re
+from itertools import combinations_with_replacement
+
+from mnemolog.projections.people import StorePeople
+from mnemolog.runtime.settings.settings import BadConfiguration
+
+_VALID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
+_WHY = "a token's name stays in the log when a person is erased"
+
+
+async def make_token_id(people: StorePeople, tenant: str, name: str, user: str | None) -> str:
+    """Return the id of a token with this name. Raises BadConfiguration if it is invalid, or may tell of a person."""
+    identifier = "-".join(name.split())
+    if user is not None:
+        message = f"a token with --user takes no --name: {_WHY}. The console shows it as this person's token"
+    elif not _VALID.fullmatch(identifier):
+        message = "--name must be up to 40 ASCII letters, digits, dots, hyphens or underscores, such as support-bot"
+    elif person := await _find_person(people, tenant, identifier):
+        message = f"--name refers to the person {person!r}, and {_WHY}: name it after the program that uses it"
+    else:
+        return identifier
+    raise BadConfiguration(message)
+
+
+async def _find_person(people: StorePeople, tenant: str, name: str) -> str | None:
+    """Return a person whose name, or e-mail address before the @, is a run of words in a name."""
+    words = re.finditer(r"[A-Za-z0-9]+", name)
+    runs = {name[first.start() : last.end()] for first, last in combinations_with_replacement(words, 2)}
+    runs |= {run.replace("-", separator) for run in runs for separator in " ."}
+    runs |= {*map(str.lower, runs), *map(str.title, runs)}
+    for run in sorted(runs):
+        for prefix in (run, f"{run}@"):
+            for person in await people.people(tenant, "", 1, prefix):
+                if person.user.partition("@")[0] == run:
+                    return person.user
+    return None
