@@ -72,12 +72,6 @@ class StoreDue:
         """Count what is hidden and not erased yet."""
         return await self._store.count(partition, keys.HIDDEN)
 
-    async def spaces(self, tenant: str, limit: int) -> Sequence[str]:
-        """Return the ids of a tenant's first spaces that are not hidden."""
-        index = keys.index("spaces", tenant)
-        pages = [await self._store.page(p, index, limit=limit) for p in range(self.partitions)]
-        return [row["id"] for page in pages for _, _, row in page][:limit]
-
     async def count_spaces(self, tenant: str) -> int:
         """Count a tenant's spaces that are not hidden."""
         index = keys.index("spaces", tenant)

@@ -44,7 +44,8 @@ async def people(settings: Settings, options: argparse.Namespace) -> int:
                 _put(None, _dump_json(_person_as_json(person)) if options.json else _describe_person(person))
             case "export":
                 copy = (await services.people.export(ctx, who)).model_dump()
-                _warn_of_similar(copy.pop("similar"), "exported")  # the copy is handed over, and these may be others
+                # The copy is handed over, and these may be other people.
+                _warn_of_similar(copy.pop("similar"), "exported", compared=copy.pop("compared"))
                 _put(options.out, page(copy) if options.text else _dump_json(copy))
             case "hold":
                 await services.people.hold(ctx, parse_request(NewHold, {"user": who.user, "reason": options.reason}))
@@ -84,9 +85,7 @@ async def _erase(settings: Settings, ctx: Context, who: PersonRef, options: argp
         _put(None, json.dumps({"id": result.id, **counts, **result.model_dump(exclude={"erased"})}))
     else:
         _put(None, f"erased: {_describe_counts(counts)} (erasure {result.id})")
-    _warn_of_similar(result.similar, "erased")
-    if not result.compared:
-        sys.stderr.write("not all users were checked for similar names; --dry-run checks all\n")
+    _warn_of_similar(result.similar, "erased", compared=result.compared)
     if not result.done:
         sys.stderr.write(
             f"not all: the legal hold of {escaped(', '.join(result.held))} keeps"
@@ -108,7 +107,9 @@ def _print_preview(preview: PersonPreview, *, in_json: bool) -> None:
         sys.stderr.write(f"the legal hold of {escaped(', '.join(preview.held))} keeps {share} of it\n")
 
 
-def _warn_of_similar(names: Sequence[str], verb: str) -> None:
+def _warn_of_similar(names: Sequence[str], verb: str, *, compared: bool = True) -> None:
+    if not compared:
+        sys.stderr.write("not all users were checked for similar names; `people erase --dry-run` checks all\n")
     if names:
         sys.stderr.write(f"not {verb}, but perhaps the same person: {escaped(shlex.join(names))}\n")
 

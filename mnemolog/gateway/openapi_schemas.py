@@ -140,6 +140,7 @@ EXAMPLES: Mapping[str, Mapping[str, Any]] = {
             {"id": _ID, "agent": "planner", "content": "Ada prefers dark mode.", "created": _AT, "earlier": _OLD}
         ],
         **{name: [] for name in ("messages", "spaces", "sessions", "credentials", "searches", "similar")},
+        "compared": True,
     },
     "PersonErased": {
         "id": _ID,

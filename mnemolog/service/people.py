@@ -36,7 +36,7 @@ from mnemolog.service.people_models import (
 from mnemolog.service.use_case import UseCases, use_case
 
 _COMPARED = 10_000
-"""The most names that an erasure compares with the person's, so that it stays fast in a large tenant."""
+"""The most names that exports and erasures compare with the person's, so that they stay fast in a large tenant."""
 _NAMED = 10
 _NOUN = "person"
 
@@ -74,12 +74,12 @@ class People(UseCases):
         ctx.principal.require_access(user, _NOUN)
         copy = await self.ports.people.views.copy(ctx.tenant, user)
         copy["searches"] = await self._find_searches(ctx, user)
-        similar, _ = await self._find_similar(ctx, user)
+        similar, compared = await self._find_similar(ctx, user, _COMPARED)
         if not any(rows for rows in copy.values() if isinstance(rows, list)):
             raise _unknown_person(similar)
         self.ports.record_usage(ctx, "read", 1, invoker=user)
         earlier = await self.ports.audits.earlier(ctx.tenant, changeable(copy))
-        return PersonCopy(**completed(copy, earlier), similar=similar)
+        return PersonCopy(**completed(copy, earlier), similar=similar, compared=compared)
 
     @use_case("program")
     async def preview(self, ctx: Context, request: PersonRef) -> PersonPreview:

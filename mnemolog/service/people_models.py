@@ -10,6 +10,7 @@ from mnemolog.domain.values.schema import NAME_LIMIT
 from mnemolog.service.models import RequestModel, ResultModel, Timestamp
 
 Similar = Annotated[list[str], Field(description="other users whose names contain this one; they are not included")]
+Compared = Annotated[bool, Field(description="whether all names were compared for `similar`, as a preview does")]
 
 
 class PeopleQuery(RequestModel):
@@ -124,6 +125,7 @@ class PersonCopy(ResultModel):
     credentials: list[dict[str, Any]]
     searches: list[dict[str, Any]]
     similar: Similar
+    compared: Compared
 
 
 class ErasureCounts(ResultModel):
@@ -159,4 +161,4 @@ class PersonErased(ResultModel):
     left: ErasureCounts
     held: list[str]
     similar: Similar
-    compared: Annotated[bool, Field(description="whether all names were compared for `similar`, as a preview does")]
+    compared: Compared

@@ -129,7 +129,8 @@ class ErasablePeople:
         records = await self._find_records(note)
         if records.spaces or records.sessions or records.events:
             await self.holds.extend(ctx.tenant)
-        counts = Counter(records.count()) | Counter(extent.counts if extent else ())
+        counts = Counter(records.count())
+        counts |= Counter[Any](extent.counts if extent else {})
         if left := await self.hide(ctx, records):
             return Progress(counts - Counter(left.count()), left)
         listed: dict[str, Any] = {"things": _shorten(dict.fromkeys([*note.things, *records.list_things(ctx.tenant)]))}

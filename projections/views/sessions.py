@@ -151,7 +151,7 @@ def _event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
             ]
         case _:
             # It stays listed by its speaker, whose erasure does not wait for the grace period.
-            emptied = [Put(key, {"deleted": True, "body": None}), Unrank(key, "session"), Unrank(key, "type")]
+            emptied: list[Op] = [Put(key, {"deleted": True, "body": None}), Unrank(key, "session"), Unrank(key, "type")]
             return [*emptied, *waiting(fact, "event", str(sequence))]
 
 

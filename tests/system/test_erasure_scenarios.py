@@ -4,6 +4,7 @@ import asyncio
 import json
 import uuid
 
+import numpy as np
 import pytest
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
@@ -13,6 +14,8 @@ from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.times import from_text
 from mnemolog.domain.values.topics import TOPICS
+from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.recall.message_vectors import cut_for_model
 from mnemolog.runtime.operator import envelope_of
 from tests import wishes
 from tests.erasure import judge
@@ -57,8 +60,14 @@ class Person:
             for agent in AGENTS:
                 memory.add(f"{self.secret} of {agent}", user=self.name, agent=agent, key="note")
             memory.retire(memory.add(f"{self.secret} retired", user=self.name, agent="historian").id)
-            for name in ("kept", self.secret):
-                memory.conversation(name, user=self.name).add("user", f"{self.secret} said")
+            for name in (self.secret, "chat"):
+                message = memory.conversation(name, user=self.name).add("user", f"{self.secret} said")
+            site.publish(wishes.learn([message.id], f"{self.secret} learned", agent=AGENTS[0], invoker=self.name))
+            until(lambda: len(memory.list(user=self.name)) == 4)
+            assert memory.context(f"{self.secret} said", user=self.name)
+            (vector,) = HashingEmbedder().embed([cut_for_model({"role": "USER", "content": message.text})])
+            self.message_vector = np.asarray(vector, "<f2").tobytes()
+            self.all.append(self.message_vector)
             memory.conversation(self.secret, user=self.name).delete()
             with pytest.raises(Conflict):
                 memory.add(f"{self.secret} refused", user=self.name, key="note", expected=7)
@@ -78,9 +87,10 @@ class Person:
 def test_guarantee_7_a_person_goes_and_a_repeat_spares_what_is_new(site, entry):
     ann = Person(site)
     assert site.search(ann.texts)
+    until(lambda: site.search([ann.message_vector]))
     if entry == "http":
         page = site.request("GET", f"/people/{ann.name}/export", headers={"accept": "text/plain"}).text
-        assert [what for what in ("of coach", "retired", "said", "asked") if f"{ann.secret} {what}" not in page] == []
+        assert [what for what in ("learned", "retired", "said", "asked") if f"{ann.secret} {what}" not in page] == []
     first = site.forget(entry, ann.name, "key")
     assert (first["done"], ann.read()) == (True, [])
     if entry == "cli" and not isinstance(site, KafkaSite):
@@ -151,7 +161,7 @@ def test_guarantee_7_a_tenant_goes_but_for_who_is_held(site, entry):
         else:
             answer = site.request("POST", "/v1/admin/erasures", json={"kind": "tenant"}).json()
     assert (answer["reason"], answer["held"]) == ("hold", [held.name])
-    assert (len(held.read()), other.read()) == (3, [])
+    assert (len(held.read()), other.read()) == (4, [])
     site.hold(held.name, held=False)
 
 

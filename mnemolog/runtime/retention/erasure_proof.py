@@ -95,7 +95,9 @@ class Inspector:
 
     async def _read(self, tenant: str, slots: Collection[int] | None, work: Callable[[Facts], Awaitable[_T]]) -> _T:
         """Work on the facts of some slots, or else of a tenant. That may take seconds, so it has its own thread."""
-        selection = self.facts and await (self.facts.tenant(tenant) if slots is None else self.facts.slots(slots))
+        selection = None
+        if self.facts is not None:
+            selection = await (self.facts.tenant(tenant) if slots is None else self.facts.slots(slots))
 
         async def run() -> _T:
             async with self.deployment.log() as log:
