@@ -10,16 +10,26 @@ import os
 import sqlite3
 from typing import Any
 
+import aiokafka
 import faust
 
 from mnemolog.consumers import Change, Erasure, MemoryAdded, MemoryRestored, MemoryRetired, MemoryUpdated, decode_record
 
+
+class CommittedConsumer(aiokafka.AIOKafkaConsumer):  # type: ignore[misc] # aiokafka ships no types
+    """Skips the records of aborted transactions. Faust has no setting for that, short of its exactly-once mode."""
+
+    def __init__(self, *topics: str, **options: Any) -> None:
+        """Take Faust's options but one."""
+        super().__init__(*topics, **options | {"isolation_level": "read_committed"})
+
+
+aiokafka.AIOKafkaConsumer = CommittedConsumer
 PREFIX = os.environ.get("MNEMOLOG_TOPIC_PREFIX", "")
 
 app = faust.App(
     f"{PREFIX}memory-copy",
     broker=[f"kafka://{server}" for server in os.environ["MNEMOLOG_KAFKA"].split(",")],
-    processing_guarantee="exactly_once",  # Faust's only way to skip the records of aborted transactions
     topic_disable_leader=True,
     web_enabled=False,
 )

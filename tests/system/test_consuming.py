@@ -54,6 +54,7 @@ def test_both_copies_follow_changes_and_erasures_across_a_restart(kafka, redis, 
                     until(lambda: read_copy(by_agent) == expected or agent.poll() is not None, pause=0.2)
                 finally:
                     agent.terminate()
+            assert agent.returncode == 0
             run_example("follow_changes.py", url, str(by_feed))
             assert read_copy(by_agent) == read_copy(by_feed) == expected
 
