@@ -134,6 +134,8 @@ class Indexer:
         read = await self._log.facts(self._partition, self.offset, BATCH)
         records = _within([record for record in read if record.offset < end], _BATCH_CHARACTERS, _work)
         if not records:
+            if read or await self._only_markers_before(end):
+                self.offset, self.behind = end, 0
             return 0
         begun = time.monotonic()
         texts, gone = changes(records)
@@ -164,6 +166,12 @@ class Indexer:
         if self.behind:
             await self._look_ahead(end)
         return len(records)
+
+    async def _only_markers_before(self, end: int) -> bool:
+        """Tell whether no record is left. Views pass the marker that ends Kafka's log, and so must the index."""
+        return await self._log.end(self._partition) >= end and not await self._log.facts(
+            self._partition, self.offset, 1
+        )
 
     async def _locate(self) -> None:
         """Continue at the index's checkpoint.

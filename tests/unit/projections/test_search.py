@@ -15,7 +15,7 @@ import pytest
 from mnemolog.domain.aggregates.memory import MemoryAdded
 from mnemolog.domain.ports.storage import Checkpoint, Point, Scope, VectorHit
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.records import START, FactRecord
+from mnemolog.domain.values.records import START, FactRecord, Transaction
 from mnemolog.domain.values.view_ops import Put
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.search import ScopedSearch
@@ -25,6 +25,7 @@ from mnemolog.projections.vectors.indexer import Indexer, Room
 from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.projections.views import keys as names
 from tests import wishes
+from tests.doubles.log import MemoryLog
 from tests.doubles.store import MemoryStore
 from tests.given import Story, given
 
@@ -582,3 +583,15 @@ async def test_an_indexer_that_is_told_to_stop_leaves_the_rest_for_later() -> No
 def test_hits_are_what_the_port_says() -> None:
     """Three fields, in this order: adapters build them by position."""
     assert VectorHit._fields == ("id", "version", "similarity")
+
+
+@told
+async def test_an_index_is_not_behind_by_the_marker_at_the_end_of_the_log():
+    log, store = MemoryLog(lambda: 0, marker=lambda: 1), MemoryStore()
+    await log.take(0)
+    await log.commit(0, Transaction(START, "", control=True))
+    await store.apply(0, 0, (), Checkpoint(await log.end(0), START))
+    indexer = Indexer(log, store, MemoryVectors(2), Directions())
+    while await indexer.step():
+        pass
+    assert (indexer.offset, indexer.behind) == (2, 0)
