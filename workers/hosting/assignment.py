@@ -87,8 +87,8 @@ class Assignment:
             self._stopping.set()
             self._handed_over.set()
             self._settle(frozenset())
-            await self.ended()
             member.cancel()
+            await self.ended()
             await asyncio.wait([member])
         if self._failure is not None:
             raise self._failure

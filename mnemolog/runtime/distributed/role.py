@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 
@@ -11,6 +12,7 @@ from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.hosting.assignment import Assignment, Handover
 from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_cluster import let_go
 
 _NEEDED = {
     COMMANDS: frozenset({COMMANDS, FACTS, OUTCOMES, DEAD_LETTERS}),
@@ -44,6 +46,7 @@ class WorkerRole:
         """
         self.name = name
         self.idle = False
+        self._closed = asyncio.Event()
         self._settings = settings
         self._topic = topic
         self._opened = opened
@@ -61,10 +64,13 @@ class WorkerRole:
                 await self._assignment.run()
         finally:
             await self._log.close()
+            self._closed.set()
 
     async def stop(self) -> None:
-        """Release the partitions."""
+        """Release the partitions. A host cancels `run` next, so give it time to leave the group."""
         await self._assignment.stop()
+        if self._doing is not None:
+            await let_go(self._closed.wait)
 
     @property
     def joined(self) -> bool:
