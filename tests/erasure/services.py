@@ -2,6 +2,7 @@
 
 import secrets
 from contextlib import nullcontext
+from dataclasses import fields, replace
 
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.service.bus import CommandBus
@@ -18,12 +19,11 @@ def make_services(propose, log, store, partitions, *, usage=None, entropy=secret
         return [(await log.bounds(partition))[1] for partition in range(partitions)]
 
     bus = CommandBus(propose, entropy)
-    ports = Ports(
+    ports = replace(
+        Ports(**dict.fromkeys(field.name for field in fields(Ports))),  # erasure needs none of the others
         bus=bus,
         queries=StoreQueries(store, partitions),
-        search=None,
         audits=EmptyPast(),
-        ready=None,
         clock=lambda: NOON,
         entropy=entropy,
         people=ErasablePeople(bus, store, partitions),

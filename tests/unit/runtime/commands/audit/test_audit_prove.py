@@ -60,7 +60,7 @@ def test_guarantee_7_a_message_that_stands_is_not_proved_gone(run: Run, data: Pa
     assert prove(first).code == 0
     assert f"nothing of message/{second} has been erased" in prove(second).err
     group = prove(f"acme/group/{first}")
-    assert (group.code, "1 left in the log; what was not deleted stays" in group.err) == (1, True)
+    assert (group.code, "1 left in the log: what was not deleted stays" in group.err) == (1, True)
     bring(data, delete_message(second))
     run("clients", "create", "--tenant", "acme")
     assert [prove(asked).code for asked in (first, second, f"acme/group/{first}")] == [0, 0, 0]
