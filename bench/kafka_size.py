@@ -32,7 +32,7 @@ from mnemolog.domain import cloud_event
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.topics import INBOX
 from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
-from tests.killing.processes import Node
+from tests.killing.processes import METRICS_TOKEN, Node
 
 _PARTITIONS = 4
 _TEXT = "Could you tell me where my order is? It was due on Monday and has not arrived at my house. {:09d}"
@@ -66,6 +66,7 @@ class Stack:
         for name in [name for name in os.environ if name.startswith("MNEMOLOG_")]:
             del os.environ[name]
         _configure(runtime="kafka", kafka=self.broker.servers, redis=server.url, model="hashing", token_key="5e" * 32)
+        _configure(metrics_token=METRICS_TOKEN)
 
     @contextmanager
     def worker(self, role: str, name: str) -> Iterator[Node]:
@@ -134,7 +135,7 @@ def measure_at_size(stack: Stack, messages: int, starved: float) -> None:
         each = (stack.redis.info()["used_memory"] - used) // messages
         stack.report("Redis for a message of 100 characters", f"{each} bytes", met=each <= _REDIS_BYTES)
 
-        _wait(lambda: "behind" not in large.get("/health/ready").json())
+        _wait(lambda: _is_indexed(large))
         full = _measure_forget(stack, small, "second")
         met = full.scans <= empty.scans and full.kafka_bytes <= empty.kafka_bytes + _SMALL_READ
         stack.report("forget of one memory in a small tenant", f"{full}; in an empty deployment {empty}", met=met)
@@ -241,6 +242,12 @@ def _has_share(node: Node) -> bool:
         return False
     page = httpx.get(f"{node.url}/health/ready", trust_env=False, timeout=60)
     return page.is_success and all(page.json().values())
+
+
+def _is_indexed(http: httpx.Client) -> bool:
+    """Tell whether the gateway's own index has read the whole log, so that it adds nothing to what is measured."""
+    metrics = http.get("/metrics", headers={"authorization": f"Bearer {METRICS_TOKEN}"}).text.splitlines()
+    return [float(line.split()[-1]) for line in metrics if line.startswith("mnemolog_gap_records")] == [0] * _PARTITIONS
 
 
 def _count_messages(http: httpx.Client) -> int | None:
