@@ -12,25 +12,24 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import cast
 
-import numpy as np
-
 from mnemolog.domain.erasure.owner import shown
 from mnemolog.domain.ports.queries import MemoryRow, is_current
-from mnemolog.domain.ports.search import PastMemory, Ranked, SearchAnswer, SearchQuestion
-from mnemolog.domain.ports.storage import Scope, Store, VectorHit, Vectors
+from mnemolog.domain.ports.search import Past, Ranked, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.storage import Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
 from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking
+from mnemolog.projections.recall.past_search import PastSearch
 from mnemolog.projections.stores.matching import said
 from mnemolog.projections.vectors.freshness import Freshness, WaitIndexed
-from mnemolog.projections.vectors.points import ranked
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
-from mnemolog.projections.words.owners import WordMatches, Words
+from mnemolog.projections.words.owners import Words
 
 _MOMENT = 1.0
 """Seconds to wait for memories that are being indexed, unless the query is strict."""
@@ -74,6 +73,27 @@ class HybridSearch:
             raise Unavailable(message)
         return SearchAnswer(hits, await self._fresh.missing(partition, scope, encoding.vector))
 
+    async def find_past(
+        self, partition: int, scope: Scope, question: SearchQuestion, query: LazyEncoding, past: Past
+    ) -> SearchAnswer:
+        """Search the past. If the index cannot help, all memories are read from the log and embedded."""
+        newest = await self._store.page(partition, keys.index("changed", *scope), limit=1, newest_first=True)
+        if not newest:
+            return SearchAnswer([])
+        try:
+            encoding = None if question.mode == "words" else await query.get()
+        except TimeoutError:
+            message = "the embedding model has not answered in time; try again shortly"
+            raise Unavailable(message) from None
+        unchanged, offset = None, newest[0][0] + 1
+        with suppress(Unavailable):
+            if past.time is not None and (
+                encoding is None or await self._fresh.holds(partition, scope, offset, encoding.vector, _MOMENT)
+            ):
+                unchanged = await self._words.find_unchanged(partition, scope, question.text, question.where, past.time)
+        search = PastSearch(question, past.read, partial(self._vectors.search, scope))
+        return SearchAnswer(await search.run(encoding, unchanged))
+
     async def _wait_for_index(
         self, partition: int, scope: Scope, offset: int, question: SearchQuestion, query: LazyEncoding
     ) -> tuple[Encoding | None, int]:
@@ -113,23 +133,3 @@ class HybridSearch:
             and is_current(row, self._clock())
             and (question.where is None or question.where.holds(said(row)))
         ]
-
-
-async def find_among(memories: Sequence[PastMemory], question: SearchQuestion, query: Encoding | None) -> SearchAnswer:
-    """Search memories that are in no view and no index, with the same ranking."""
-    rows = {row["id"]: row for row, _ in memories}
-    vectors = {row["id"]: np.asarray(vector) for row, vector in memories}
-
-    async def nearest(vector: Sequence[float], top: int, among: Sequence[str] | None) -> Sequence[VectorHit]:
-        cosines = {one: float(np.dot(vectors[one], vector)) for one in (rows if among is None else among)}
-        return ranked([VectorHit(one, rows[one]["text_version"], min(max(cosines[one], 0), 1)) for one in cosines], top)
-
-    async def read_hits(candidates: Sequence[Candidate]) -> list[Ranked]:
-        return [Ranked(rows[one.name.id], one.score, one.similarity) for one in candidates]
-
-    async def match_words() -> WordMatches:
-        return await asyncio.to_thread(WordMatches.in_rows, list(rows.values()), question.text, question.where)
-
-    ranking = MemoryRanking(question, nearest=nearest, match_words=match_words, read_hits=read_hits)
-    await ranking.prepare()
-    return SearchAnswer(await ranking.rank(query))

@@ -10,14 +10,14 @@ from mnemolog.domain.ports.search import (
     FoundMemory,
     MessageAnswer,
     MessageQuestion,
-    PastMemory,
+    Past,
     SearchAnswer,
     SearchQuestion,
 )
 from mnemolog.domain.ports.storage import Embedder, Scope, Store, Vectors
 from mnemolog.domain.values.ids import partition_of, slot_of
 from mnemolog.projections.embedding.query_batcher import LazyEncoding, QueryBatcher
-from mnemolog.projections.finding import HybridSearch, find_among
+from mnemolog.projections.finding import HybridSearch
 from mnemolog.projections.recall.message_search import MessageSearch
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.vectors.freshness import WaitIndexed
@@ -58,12 +58,11 @@ class ScopedSearch:
         """Return the best memories for a query, by meaning and words."""
         return await self._memories.find(self._partition(scope), scope, question, self._encode(question.text))
 
-    async def find_among(self, memories: Sequence[PastMemory], question: SearchQuestion) -> SearchAnswer:
-        """Return what `find` would if an owner had these memories."""
-        if not memories:
-            return SearchAnswer([])
-        encoding = None if question.mode == "words" else await self._queries.encode(question.text)
-        return await find_among(memories, question, encoding)
+    async def find_past(self, scope: Scope, question: SearchQuestion, past: Past) -> SearchAnswer:
+        """Return what `find` would have at a moment, without the memories that were erased since."""
+        return await self._memories.find_past(
+            self._partition(scope), scope, question, self._encode(question.text), past
+        )
 
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
         """Return the best messages for a query."""

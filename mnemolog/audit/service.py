@@ -30,8 +30,8 @@ from mnemolog.audit.past.history import history, owned
 from mnemolog.audit.past.state_at import Moment, PastRow, Then, replayed
 from mnemolog.audit.verification.stores import Project
 from mnemolog.domain.ports.audit import AuditQuestion, Earlier, NotAsked, OnProgress, silent
-from mnemolog.domain.ports.queries import MemoryRow
-from mnemolog.domain.ports.search import FoundMemory
+from mnemolog.domain.ports.queries import MemoryRow, is_current
+from mnemolog.domain.ports.search import Past, PastMemory
 from mnemolog.domain.ports.storage import Embedder, Scope, embedded_part, reaches
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import FactRecord
@@ -44,32 +44,23 @@ _KEPT = 20_000
 _FOR = 600
 _BATCH = 64
 _DAY = re.compile(r"\d{4}-\d{2}-\d{2}")
+_VectorsByKey = Mapping[str, Sequence[float]]
 _T = TypeVar("_T")
 
 OpenFacts = Callable[[], AbstractAsyncContextManager[Facts]]
 """Opens the log for one question, on the event loop of that question's thread."""
-Shortlist = Callable[[Scope, str, int, int], Awaitable[Collection[str]]]
-"""Returns the ids of the memories that can be the best hits for a query: so many, at a time (µs)."""
 
 
 class LogAudits:
     """Answers audit questions from a log."""
 
-    def __init__(
-        self,
-        opened: OpenFacts,
-        index: FactIndex,
-        project: Project,
-        embedder: Embedder,
-        shortlist: Shortlist | None = None,
-    ) -> None:
+    def __init__(self, opened: OpenFacts, index: FactIndex, project: Project, embedder: Embedder) -> None:
         """`opened` opens the log, `project` makes the rows of the views, `embedder` makes the vectors for searches."""
         self._opened = opened
         self._index = index
         self._partitions = index.partitions
         self._project = project
         self._embedder = embedder
-        self._shortlist = shortlist
         self._vectors: dict[bytes, tuple[float, Sequence[float]]] = {}
         self._threads = ThreadPoolExecutor(_AT_ONCE, "mnemolog-audit")
         self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
@@ -98,17 +89,21 @@ class LogAudits:
 
         Raises NotAsked if it had too many memories.
         """
-        then, hits = await self._search(scope, query, threshold, as_of, told)
-        found = [row.plain() | {"similarity": similarity} for similarity, row in hits[:top]]
+        then, rows, vectors = await self._read_memories(scope, as_of, told, embed=True)
+        hits = await asyncio.get_running_loop().run_in_executor(self._threads, self._rank, query, rows, vectors)
+        found = [row.plain() | {"similarity": cosine} for cosine, row in hits[:top] if reaches(cosine, threshold)]
         return {"model": self._embedder.model, "value": found, "erased": _erased(then)}
 
-    async def find(self, scope: Scope, query: str, threshold: float, top: int, as_of: str) -> Sequence[FoundMemory]:
-        """Search like `search`, and return the rows as the views had them. This reads only a shortlist's facts."""
-        selection, at = None, _moment(as_of).time
-        if self._shortlist is not None and at is not None:
-            selection = await self._index.streams(scope.tenant, await self._shortlist(scope, query, top, at))
-        _, hits = await self._search(scope, query, threshold, as_of, silent, selection)
-        return [FoundMemory(cast("MemoryRow", row.fields), similarity) for similarity, row in hits[:top]]
+    def open_past(self, scope: Scope, as_of: str) -> Past:
+        """Return a reader of a scope's memories at a moment. Both raise NotAsked."""
+
+        async def read(ids: Collection[str] | None, *, embed: bool) -> Sequence[PastMemory]:
+            selection = None if ids is None else await self._index.streams(scope.tenant, ids)
+            _, rows, vectors = await self._read_memories(scope, as_of, silent, selection, embed=embed)
+            found = [PastMemory(cast("MemoryRow", row.fields), vectors.get(row.key)) for row in rows]
+            return [one for one in found if ids is None or one.memory["id"] in ids]
+
+        return Past(_moment(as_of).time, read)
 
     async def find_written(
         self, tenant: str, actor: str, period: range, slots: Collection[int] | None
@@ -132,31 +127,25 @@ class LogAudits:
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
-    async def _search(
-        self,
-        scope: Scope,
-        query: str,
-        threshold: float,
-        as_of: str,
-        told: OnProgress,
-        selection: Selection | None = None,
-    ) -> tuple[Then, list[tuple[float, PastRow]]]:
+    async def _read_memories(
+        self, scope: Scope, as_of: str, told: OnProgress, selection: Selection | None = None, *, embed: bool
+    ) -> tuple[Then, list[PastRow], _VectorsByKey]:
         moment = _moment(as_of)
         question = AuditQuestion(scope.tenant, agent=scope.agent, invoker=scope.invoker)
 
-        async def ranked(log: Facts) -> tuple[Then, list[tuple[float, PastRow]]]:
+        async def read(log: Facts) -> tuple[Then, list[PastRow], _VectorsByKey]:
             then = await self._replayed(log, question, moment, told)
-            memories = [row for row in then.rows if row.kind == "memory"]
+            memories = [row for row in then.rows if row.kind == "memory" and is_current(row.fields, moment.time or 0)]
             if len(memories) > _MOST:
                 message = (
                     f"this scope had {len(memories)} memories then; a search of the past takes {_MOST} at the most"
                 )
                 raise NotAsked(message)
-            return then, self._ranked(query, memories, then.texts, told)
+            return then, memories, self._embed(memories, then.texts, told) if embed else {}
 
-        then, hits = await self._ask(scope.tenant, selection or await self._select(question), ranked)
+        found = await self._ask(scope.tenant, selection or await self._select(question), read)
         asyncio.get_running_loop().call_later(_FOR, self._let_go)
-        return then, [hit for hit in hits if reaches(hit[0], threshold)]
+        return found
 
     async def _ask(self, tenant: str, selection: Selection, work: Callable[[Facts], Awaitable[_T]]) -> _T:
         async def asked() -> _T:
@@ -219,11 +208,13 @@ class LogAudits:
         only = _OfTenant(log, question.tenant)
         return await replayed(only, self._partitions, about, moment, self._project, told)
 
-    def _ranked(
-        self, query: str, memories: Sequence[PastRow], texts: Mapping[str, bytes], told: OnProgress
-    ) -> list[tuple[float, PastRow]]:
-        """Return the memories with their similarity, best first; equal ones by id."""
+    def _rank(self, query: str, memories: Sequence[PastRow], vectors: _VectorsByKey) -> list[tuple[float, PastRow]]:
+        """Return the memories with their similarity, best first; of equal ones the query's own text, then by id."""
         (wanted,) = self._embedder.embed([query])
+        hits = [(_similarity(wanted, vectors[row.key]), row) for row in memories]
+        return sorted(hits, key=lambda hit: (-hit[0], hit[1].fields["content"] != query, str(hit[1].fields["id"])))
+
+    def _embed(self, memories: Sequence[PastRow], texts: Mapping[str, bytes], told: OnProgress) -> _VectorsByKey:
         vectors: dict[bytes, Sequence[float]] = {}
         missing: dict[str, list[bytes]] = {}
         for row in memories:
@@ -240,8 +231,7 @@ class LogAudits:
         now = time.monotonic()
         self._vectors.update({commitment: (now, vector) for commitment, vector in vectors.items()})
         self._let_go()
-        hits = [(_similarity(wanted, vectors[texts[row.key]]), row) for row in memories]
-        return sorted(hits, key=lambda hit: (-hit[0], str(hit[1].fields["id"])))
+        return {row.key: vectors[texts[row.key]] for row in memories}
 
     def _let_go(self) -> None:
         """Remove expired vectors from the cache, and the oldest if there are too many."""

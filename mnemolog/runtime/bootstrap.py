@@ -19,7 +19,6 @@ from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.projections.projector import project
 from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.projections.shortlist import PastShortlist
 from mnemolog.runtime.ports import Deployment
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.usage_log import recorder
@@ -55,13 +54,12 @@ def build_services(backend: Backend) -> Services:
         from mnemolog.runtime.extraction.loop import build_learner
 
         learner = build_learner(backend.settings, backend.propose, store, partitions, backend.search)
-    shortlist = PastShortlist(store, partitions, queries, backend.search)
     ports = Ports(
         bus=bus,
         queries=queries,
         provenance=Provenance(store, partitions),
         search=backend.search,
-        audits=LogAudits(deployment.log, FactIndex(store, partitions), project, backend.embedder, shortlist),
+        audits=LogAudits(deployment.log, FactIndex(store, partitions), project, backend.embedder),
         ready=backend.ready,
         clock=now,
         entropy=secrets.token_bytes,

@@ -14,7 +14,7 @@ from mnemolog.domain.aggregates import memory
 from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireMemory
 from mnemolog.domain.ports.audit import AuditQuestion, NotAsked
 from mnemolog.domain.ports.queries import Filter, MemoryRow, is_current
-from mnemolog.domain.ports.search import FoundMemory, Ranked, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.search import FoundMemory, SearchAnswer, SearchQuestion
 from mnemolog.domain.ports.storage import NOT_LOADED, Scope
 from mnemolog.domain.ports.usage import Action
 from mnemolog.domain.values.conditions import Condition, parse
@@ -201,11 +201,7 @@ class Memories(UseCases):
 
     async def _search_present(self, scope: Scope, request: SearchRequest) -> SearchAnswer:
         """Raises ServiceError if search is unavailable, or if a strict search cannot cover all memories."""
-        if request.mode == "words" and request.threshold is not None:
-            detail = "is a least similarity, which a search by words alone does not know: leave one of them"
-            raise invalid_argument(detail, "threshold")
-        where, strict = parse_where(request.where), request.strict is not False
-        question = SearchQuestion(request.query, request.mode, where, request.threshold, request.limit, strict=strict)
+        question = _make_question(request)
         try:
             return await self.ports.search.find(scope, question)
         except (Unavailable, TimeoutError):
@@ -218,15 +214,20 @@ class Memories(UseCases):
         raise ServiceError(Failure.AWAY, f"{detail}; search again shortly, or for words only", retry_after=1)
 
     async def _search_past(self, scope: Scope, request: SearchRequest, as_of: str) -> SearchAnswer:
-        """Search by meaning. Memories that have been erased since are missing."""
-        if request.where is not None or request.mode == "words":
-            detail = "is a search by meaning in all memories of that time: leave out `where` and `mode`"
-            raise invalid_argument(detail, "as_of")
+        """Memories that have been erased since are missing."""
+        question = _make_question(request)
         try:
-            found = await self.ports.audits.find(scope, request.query, request.threshold or 0.0, request.limit, as_of)
+            return await self.ports.search.find_past(scope, question, self.ports.audits.open_past(scope, as_of))
         except NotAsked as error:
             raise ServiceError(Reason.INVALID, str(error).replace("asOf", "as_of")) from None
-        return SearchAnswer([Ranked(row, similarity, similarity) for row, similarity in found])
+
+
+def _make_question(request: SearchRequest) -> SearchQuestion:
+    if request.mode == "words" and request.threshold is not None:
+        detail = "is a least similarity, which a search by words alone does not know: leave one of them"
+        raise invalid_argument(detail, "threshold")
+    where, strict = parse_where(request.where), request.strict is not False
+    return SearchQuestion(request.query, request.mode, where, request.threshold, request.limit, strict=strict)
 
 
 def parse_where(where: Json | None) -> Condition | None:

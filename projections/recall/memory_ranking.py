@@ -30,6 +30,7 @@ many, all are compared, and those that do not meet it are left out."""
 _ROUNDING = 1e-6
 _NO_WORDS = WordMatches([], {}, np.zeros(0), Texts())
 
+Nearest = Callable[[Sequence[float], int, Sequence[str] | None], Awaitable[Sequence[VectorHit]]]
 Cosines = dict[TextVersion, float]
 
 
@@ -48,7 +49,7 @@ class MemoryRanking:
         self,
         question: SearchQuestion,
         *,
-        nearest: Callable[[Sequence[float], int, Sequence[str] | None], Awaitable[Sequence[VectorHit]]],
+        nearest: Nearest,
         match_words: Callable[[], Awaitable[WordMatches]],
         read_hits: Callable[[Sequence[Candidate]], Awaitable[list[Ranked]]],
     ) -> None:

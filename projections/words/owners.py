@@ -8,7 +8,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -50,18 +50,18 @@ class WordMatches(NamedTuple):
     meeting: Meeting | None = None
     identical: Sequence[int] = ()
 
-    @classmethod
-    def in_rows(cls, rows: Sequence[Row], query: str, where: Condition | None) -> WordMatches:
-        """Match a query with memories that are in no view."""
-        owner = _Memories()
-        owner.texts.add([row["content"] for row in rows])
-        owner.register({}, rows)
-        return owner.match(query, where)
-
     def place(self, name: tuple[str, int]) -> int | None:
         """Return the position of a text, or None."""
         place = self.places.get(name[0], len(self.scores))
         return place if place < len(self.scores) and self.names[place] == name else None
+
+
+class Unchanged(NamedTuple):
+    """Today's `matches`, which of its texts are as they were at a time, and the ids of those changed since."""
+
+    matches: WordMatches
+    kept: Meeting
+    changed: set[str]
 
 
 class _State(NamedTuple):
@@ -82,12 +82,18 @@ class _Memories:
         self.places: dict[str, int] = {}
         self.texts = Texts()
         self.metadata = Metadata([])
-        self._hashes = np.zeros(0, np.int64)
+        self._replaced: list[int] = []
+        self._hashes, self._created, self._updated = np.zeros((3, 0), np.int64)
 
-    def register(self, metadata: Mapping[int, str | None], added: Sequence[Row]) -> None:
-        """Replace the metadata of some memories, and list those whose texts were added."""
+    def register(self, changed: Mapping[int, Row], same_text: Collection[int], added: Sequence[Row]) -> None:
+        """Note the changes of some memories, by position, and list those whose texts were added."""
+        metadata = {at: row.get("metadata") if at in same_text else None for at, row in changed.items()}
         self.metadata.change(metadata, [row.get("metadata") for row in added])
+        self._updated[list(changed)] = [row.get("updated", 0) for row in changed.values()]
         self._hashes = np.append(self._hashes, np.array([hash(row["content"]) for row in added], np.int64))
+        self._created = np.append(self._created, np.array([row.get("created", 0) for row in added], np.int64))
+        self._updated = np.append(self._updated, np.array([row.get("updated", 0) for row in added], np.int64))
+        self._replaced += [at for at in changed if at not in same_text]
         for row in added:
             self.places[row["id"]] = len(self.names)
             self.names.append(TextVersion(row["id"], row["text_version"]))
@@ -97,6 +103,16 @@ class _Memories:
         meeting = None if where is None else self.metadata.meeting(where)
         identical = np.flatnonzero((self._hashes == hash(query)) & (True if meeting is None else meeting))
         return WordMatches(self.names, self.places, self.texts.scores(query), self.texts, meeting, identical.tolist())
+
+    def find_unchanged(self, query: str, where: Condition | None, time: int) -> Unchanged:
+        """Return what a search at an earlier time (µs) can use."""
+        kept = self._updated <= time
+        changed = {self.names[at].id for at in np.flatnonzero(~kept & (self._created <= time))}
+        kept[self._replaced] = False
+        matches = self.match(query, where)._replace(
+            names=self.names.copy(), places=self.places.copy(), texts=self.texts.keep(kept)
+        )
+        return Unchanged(matches, kept, changed)
 
 
 class _Owner:
@@ -118,12 +134,12 @@ class _Owner:
         count = await self._store.count(self._partition, self._index)
         return self._state == _State(newest[0][0] if newest else -1, count)
 
-    async def search(self, query: str, where: Condition | None) -> WordMatches:
-        """Read what has changed, and return the score of each text for a query, and which meet the condition."""
+    async def refresh(self) -> _Memories:
+        """Read what has changed. Use the result before the next `await`."""
         async with self._turn:
             if not await self.is_valid():
                 await self._read()
-            return self._memories.match(query, where)
+            return self._memories
 
     async def _read(self) -> None:
         """Read what has changed. If a memory was removed, if it is too much, or if most are replaced, read all."""
@@ -142,8 +158,7 @@ class _Owner:
             await asyncio.to_thread(memories.texts.add, [row["content"] for row in added])
         for place in known.keys() - same.keys():
             memories.texts.drop(place)
-        replaced = {at: same[at].get("metadata") if at in same else None for at in known}
-        memories.register(replaced, added)
+        memories.register(known, same, added)
         self._state = _State(fresh[-1][0] if fresh else -1, len(memories.places))
 
     async def _fresh(self, more: int) -> Sequence[Entry] | None:
@@ -177,5 +192,14 @@ class Words:
 
     async def search(self, partition: int, scope: Scope, query: str, where: Condition | None = None) -> WordMatches:
         """Return the score of each text of a scope for a query, and which meet a condition."""
+        return (await self._refresh(partition, scope)).match(query, where)
+
+    async def find_unchanged(
+        self, partition: int, scope: Scope, query: str, where: Condition | None, time: int
+    ) -> Unchanged:
+        """Return what a search at an earlier time (µs) can use of the memories as they are now."""
+        return (await self._refresh(partition, scope)).find_unchanged(query, where, time)
+
+    async def _refresh(self, partition: int, scope: Scope) -> _Memories:
         with self._owners.use(scope, lambda: _Owner(self._store, partition, scope)) as owner:
-            return await owner.search(query, where)
+            return await owner.refresh()

@@ -10,6 +10,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from copy import copy
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -71,7 +72,8 @@ class _Part:
         self._places = (codes & _PLACE).astype(np.int32)
         self._often = often
         self.many = many
-        lengths = np.bincount(self._places, often, many)
+        self._kept: NDArray[np.bool_] | None = None
+        self.lengths = lengths = np.bincount(self._places, often, many)
         penalty = WEIGHTS.bm25_k1 * (1 - WEIGHTS.bm25_b + WEIGHTS.bm25_b * lengths / usual)
         weights = often * (WEIGHTS.bm25_k1 + 1) / (often + penalty[self._places])
         self._weights = (np.rint(weights * _OF_WEIGHTS) / _OF_WEIGHTS).astype(np.float32)
@@ -86,9 +88,15 @@ class _Part:
     @property
     def terms(self) -> _Terms:
         """What it was made from."""
-        left = self._often > 0
+        left = self._often > 0 if self._kept is None else self._kept[self._places]
         codes = np.repeat(self._terms << TEXT_BITS, np.diff(self._ends))[left]
         return _Terms(codes + self._places[left].astype(np.uint64), self._often[left], self.many)
+
+    def keep(self, kept: NDArray[np.bool_]) -> _Part:
+        """Return a part that shares its arrays with this one, but has only some of the texts."""
+        part = copy(self)
+        part._kept = None if kept.all() else kept  # noqa: SLF001 -- its own copy
+        return part
 
     def drop(self, place: int) -> int:
         """Forget the terms of a text; return how many it had."""
@@ -106,7 +114,10 @@ class _Part:
         if not len(self._terms):
             return np.zeros(len(asked), np.int64), np.zeros(len(asked), np.int64)
         at = np.minimum(np.searchsorted(self._terms, asked), len(self._terms) - 1)
-        return at, np.where(self._terms[at] == asked, self._having[at], 0)
+        having = self._having[at]
+        if self._kept is not None:
+            having = np.array([self._kept[self._places[slice(*self._ends[one : one + 2])]].sum() for one in at], int)
+        return at, np.where(self._terms[at] == asked, having, 0)
 
     def scores(self, at: NDArray[Any], having: NDArray[Any], rarity: Scores) -> Scores:
         """Return the sum of the weights of these terms in each text."""
@@ -122,18 +133,15 @@ class _Part:
                 weights.append(self._weights[begin:end] * rare)
         # Together, as most terms are in few texts, and each call of numpy takes longer than adding those.
         found: Scores = scores + np.bincount(np.concatenate(places), np.concatenate(weights), self.many)
-        return found
+        return found if self._kept is None else found * self._kept
 
 
 class Texts:
     """The terms of an owner's texts, in their order. The texts themselves are not kept."""
 
-    def __init__(self) -> None:
-        """Start without texts."""
-        self._parts: list[_Part] = []
-        self._many = 0
-        self._length = 0
-        self._usual = 1.0
+    def __init__(self, parts: Sequence[_Part] = (), many: int = 0, length: int = 0, usual: float = 1.0) -> None:
+        """Without arguments, start empty."""
+        self._parts, self._many, self._length, self._usual = list(parts), many, length, usual
 
     @property
     def size(self) -> int:
@@ -149,6 +157,15 @@ class Texts:
         while parts and last.many * _SMALLER > parts[-1].many:
             last = parts.pop().terms.followed(last)
         self._parts, self._many, self._length, self._usual = [*parts, _Part(last, usual)], many, length, usual
+
+    def keep(self, kept: NDArray[np.bool_]) -> Texts:
+        """Return a cheap copy with only some of the texts, at their places. Call its `add` before it scores."""
+        parts, start, length = [], 0, 0
+        for part in self._parts:
+            own = kept[start : start + part.many]
+            parts.append(part.keep(own))
+            start, length = start + part.many, length + int(part.lengths[own].sum())
+        return Texts(parts, int(kept.sum()), length, self._usual)
 
     def drop(self, place: int) -> None:
         """Forget a text. The others keep their places."""
@@ -170,7 +187,7 @@ class Texts:
         rarity = np.rint(rarity / (rarity.sum() or 1.0) * _OF_RARITY) / _OF_RARITY
         scores = [part.scores(at, many, rarity) for part, (at, many) in zip(self._parts, found, strict=True)]
         whole: Scores = np.concatenate([np.zeros(0), *scores])
-        return whole / whole.max(initial=1.0)
+        return whole / float(whole.max(initial=1.0))
 
     def rarity(self, words: Sequence[str]) -> Scores:
         """Return how rare each word is among these texts (IDF)."""

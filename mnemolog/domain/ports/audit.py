@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.search import FoundMemory
+from mnemolog.domain.ports.search import Past
 from mnemolog.domain.ports.storage import Checkpoint, Scope
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.fact import Fact
@@ -163,8 +163,8 @@ class Audits(Protocol):
         """Rank a scope's memories as they were then, by exact search. Also return the `model` and what was `erased`."""
         ...
 
-    async def find(self, scope: Scope, query: str, threshold: float, top: int, as_of: str) -> Sequence[FoundMemory]:
-        """Search like `search`, and return the rows as the views had them."""
+    def open_past(self, scope: Scope, as_of: str) -> Past:
+        """Return a reader of a scope's memories at a moment."""
         ...
 
     async def find_written(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, Protocol
 
@@ -71,6 +71,21 @@ class PastMemory(NamedTuple):
     vector: Sequence[float] | None
 
 
+class ReadPast(Protocol):
+    """Reads an owner's memories from the log."""
+
+    async def __call__(self, ids: Collection[str] | None, *, embed: bool) -> Sequence[PastMemory]:
+        """Return those of these memories, or of all, that were current then; with `embed`, also their vectors."""
+        ...
+
+
+class Past(NamedTuple):
+    """A moment. Its `time` (µs) is None if it was named by a position in the log."""
+
+    time: int | None
+    read: ReadPast
+
+
 @dataclass(frozen=True, slots=True)
 class MessageQuestion:
     """A search among one owner's messages, said at or after `since` and before `until` (µs).
@@ -123,8 +138,8 @@ class Search(Protocol):
         """
         ...
 
-    async def find_among(self, memories: Sequence[PastMemory], question: SearchQuestion) -> SearchAnswer:
-        """Return what `find` would if an owner had these memories."""
+    async def find_past(self, scope: Scope, question: SearchQuestion, past: Past) -> SearchAnswer:
+        """Return what `find` would have at a moment, without the memories that were erased since."""
         ...
 
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:

@@ -15,7 +15,7 @@ from mnemolog.domain.ports.search import (
     FoundMemory,
     MessageAnswer,
     MessageQuestion,
-    PastMemory,
+    Past,
     Search,
     SearchAnswer,
     SearchQuestion,
@@ -143,9 +143,9 @@ class WatchedSearch:
         with self._timed():
             return await self._search.find(scope, question)
 
-    async def find_among(self, memories: Sequence[PastMemory], question: SearchQuestion) -> SearchAnswer:
+    async def find_past(self, scope: Scope, question: SearchQuestion, past: Past) -> SearchAnswer:
         """Search the past, which is not measured."""
-        return await self._search.find_among(memories, question)
+        return await self._search.find_past(scope, question, past)
 
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
         """Search messages, and measure the time."""
