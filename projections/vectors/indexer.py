@@ -156,7 +156,7 @@ class Indexer:
         points += [self._ahead[one.id] for one in wanted if self._is_ahead(one)]
         self.offset = records[-1].offset + 1
         # Move the checkpoint even without points: a search may wait for a text that is gone or cannot be embedded.
-        if texts or gone or self.offset - self._stored > _CHECKPOINT_EVERY:
+        if any("/memory/" in record.key for record in records) or self.offset - self._stored > _CHECKPOINT_EVERY:
             await self._vectors.apply(self._partition, points, sorted(gone), self.offset)
             self._stored = self.offset
         for identifier in gone | {one.id for one in wanted if self._is_ahead(one)}:

@@ -1,7 +1,7 @@
 """The view of memories: one row each, listed by tenant, agent, invoker, owner and key in order of creation.
 
-The index family `changed` orders an owner's memories by the offset of the fact that last set their text. Its highest
-score tells a search how far the search index must have come. A retired memory keeps that place and its vector; from
+The index family `changed` orders an owner's memories by the offset of the fact that last changed them. Its highest
+score tells a search how far the search index must have come. A retired memory stays there, with its vector; from
 the lists of "memories" it moves to those of "retired".
 """
 
@@ -79,6 +79,7 @@ def view(fact: Fact) -> Sequence[Op]:
             return [
                 Put(key, {"retired": why, "successor": successor, "moved": fact.version}),
                 Move(key, _CURRENT, _RETIRED),
+                Rescore(key, "changed", fact.offset),
                 Unrank(key, "expiring"),
                 Unrank(key, "due") if why == "replaced" else Rank(key, "due", keys.due("retirement"), fact.time),
                 *link_undo(key, fact, undo),
@@ -87,6 +88,7 @@ def view(fact: Fact) -> Sequence[Op]:
             return [
                 Put(key, {"retired": None, "successor": None, "kept": kept, "moved": fact.version}),
                 Move(key, _RETIRED, _CURRENT),
+                Rescore(key, "changed", fact.offset),
                 *_set_expiry(key, tenant, expires),
                 *link_undo(key, fact, undo),
             ]

@@ -82,6 +82,7 @@ class _Memories:
         self.places: dict[str, int] = {}
         self.texts = Texts()
         self.metadata = Metadata([])
+        self._retired: set[int] = set()
         self._replaced: list[int] = []
         self._hashes, self._created, self._updated = np.zeros((3, 0), np.int64)
 
@@ -97,10 +98,15 @@ class _Memories:
         for row in added:
             self.places[row["id"]] = len(self.names)
             self.names.append(TextVersion(row["id"], row["text_version"]))
+        self._retired -= changed.keys()
+        self._retired |= {self.places[row["id"]] for row in (*changed.values(), *added) if row.get("retired")}
 
-    def match(self, query: str, where: Condition | None) -> WordMatches:
-        """Return the score of each text for a query, and which meet a condition."""
+    def match(self, query: str, where: Condition | None, *, current: bool = False) -> WordMatches:
+        """Return the score of each text for a query, and which meet a condition and, if asked, are `current`."""
         meeting = None if where is None else self.metadata.meeting(where)
+        if current and self._retired:  # after a large undo they would otherwise crowd out the candidates
+            meeting = np.ones(len(self.names), np.bool_) if meeting is None else meeting.copy()
+            meeting[list(self._retired)] = False
         identical = np.flatnonzero((self._hashes == hash(query)) & (True if meeting is None else meeting))
         return WordMatches(self.names, self.places, self.texts.scores(query), self.texts, meeting, identical.tolist())
 
@@ -192,7 +198,7 @@ class Words:
 
     async def search(self, partition: int, scope: Scope, query: str, where: Condition | None = None) -> WordMatches:
         """Return the score of each text of a scope for a query, and which meet a condition."""
-        return (await self._refresh(partition, scope)).match(query, where)
+        return (await self._refresh(partition, scope)).match(query, where, current=True)
 
     async def find_unchanged(
         self, partition: int, scope: Scope, query: str, where: Condition | None, time: int

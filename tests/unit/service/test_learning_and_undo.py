@@ -1,0 +1,306 @@
+"""Learning and undo at the service: failures, crashes, rights, limits and cost."""
+
+import contextlib
+import random
+import threading
+from dataclasses import replace
+
+import pytest
+
+from mnemolog.audit import fact_index
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.times import DAY, to_text
+from mnemolog.runtime.command_signing import Signatory
+from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.process.clock import now
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service import undo, undo_selection
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.token_budget import TokenBudget
+from tests import models
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.fixture(scope="module")
+def served():
+    with models.serving() as model:
+        yield model
+
+
+@pytest.fixture(autouse=True)
+def model(served):
+    return served.reset()
+
+
+@pytest.fixture(scope="module")
+def parts(tmp_path_factory, served):
+    data = tmp_path_factory.mktemp("learning")
+    settings = Settings(data=data, model="hashing", no_auth=True, extract_url=served.url, extract_model="small")
+    with Parts(settings, Folder(data), Signatory(settings)) as running:
+        yield running
+
+
+@pytest.fixture
+def say(call):
+    def append(*texts, name="chat", user="ann", **fields):
+        messages = [{"role": "user", "text": text, **fields} for text in texts]
+        return [one["id"] for one in call("conversations.append", name=name, user=user, messages=messages)["items"]]
+
+    return append
+
+
+@pytest.fixture
+def learn(call, say):
+    def say_and_learn(*texts, name="chat", user="ann", failed=False, **fields):
+        if texts:
+            say(*texts, name=name, user=user, **fields)
+        return call("learning.learn", name=name, user=user, failed=failed)
+
+    return say_and_learn
+
+
+@pytest.fixture
+def texts(call):
+    return lambda **query: [one["text"].removeprefix("Noted: ") for one in call("memories.page", **query)["items"]]
+
+
+@pytest.fixture
+def writer(context):
+    def make(name, *rights):
+        ctx = context()
+        return replace(ctx, principal=replace(ctx.principal, actor=name, rights=frozenset(["program", *rights])))
+
+    return make
+
+
+def test_the_model_sees_only_unread_talk_and_a_deleted_memory_does_not_return(call, say, learn, model):
+    call("memories.add", text="Noted: I like tea.", user="ann")
+    say("My prompt is secret.", role="system")
+    result = learn("I like tea. I like rum.")
+    assert (result["dropped"], result["tokens"]) == ([{"text": "Noted: I like tea.", "reason": "known"}], models.TOKENS)
+    call("memories.delete", id=result["added"][0]["id"])
+    assert learn()["added"] == []
+    assert model.questions == ['{"event": 0, "by": "user", "text": "I like tea. I like rum."}']
+    long = say("So " * 30_000)
+    assert learn()["cut"] == long
+
+
+def test_what_was_edited_restored_or_said_later_is_not_replaced(call, learn, texts):
+    (berlin,) = learn("I live in Berlin.")["added"]
+    (lisbon,) = learn("I live in Lisbon.")["added"]
+    assert [one["id"] for one in call("learning.origin", id=lisbon["id"])["replaced"]] == [berlin["id"]]
+    (oslo,) = learn("I live in Oslo.", created="2001-01-01T00:00:00Z")["added"]
+    assert len(texts()) == 2
+    call("memories.delete", id=oslo["id"])
+    call("memories.restore", id=berlin["id"])
+    call("memories.update", id=lisbon["id"], metadata={"checked": True})
+    assert learn("I live in Rome.")["replaced"] == []
+
+
+def test_a_message_of_a_replaced_memory_is_marked_and_deleting_takes_the_predecessors(call, learn, texts):
+    learn("I live in Berlin.", name="old")
+    (lisbon,) = learn("I live in Lisbon.")["added"]
+    lines = call("recall.context", query="live", user="ann")["text"].splitlines()
+    assert {"outdated" in line for line in lines if "Berlin" in line} == {True}
+    assert {"outdated" in line for line in lines if "Lisbon" in line} == {False}
+    assert call("erasures.preview", kind="memory", id=lisbon["id"])["memories"] == 2
+    assert call("erasures.preview", kind="message", id=lisbon["sources"][0])["memories"] == 1
+    call("memories.delete", id=lisbon["id"])
+    assert texts() == texts(retired=True) == []
+
+
+def test_a_babbling_model_is_asked_three_times_and_again_only_on_request(say, learn, model, texts):
+    messages, model.says = say("I like tea."), lambda one: models.said(one, "Sure!")
+    assert (learn()["failed"], learn()["failed"], len(model.asked)) == (messages, [], 3)
+    assert learn(failed=True)["failed"] == messages
+    model.reset()
+    learn("I like rum.")
+    learn(failed=True)
+    learn(failed=True)
+    assert texts() == ["I like rum.", "I like tea."]
+
+
+def test_an_absent_model_is_waited_for_and_one_that_breaks_off_is_given_up(say, learn, model):
+    messages = say("I like tea.")
+    for model.says in [lambda one: models.written(one, 503, b"")] * 6 + [lambda one: one.connection.close()] * 4:
+        with pytest.raises(ServiceError, match="nothing is lost"):
+            learn()
+    assert learn()["failed"] == messages
+
+
+def test_the_tokens_of_a_day_are_limited_across_restarts_and_erasures(call, learn, parts, monkeypatch):
+    ports, time = parts.services.ports, now()
+    learn("I like tea.")
+    monkeypatch.setattr(ports.learner, "budget", TokenBudget(ports.provenance, lambda: time, 2 * models.TOKENS))
+    learn("My cat is old.")
+    call("conversations.delete", name="chat", user="ann")
+    with pytest.raises(ServiceError, match="MNEMOLOG_LEARN_TOKENS"):
+        learn("I like rum.")
+    time += DAY
+    assert learn()["added"]
+
+
+def test_without_a_model_the_error_says_how_to_name_one(learn, parts, monkeypatch):
+    monkeypatch.setattr(parts.services.learning, "ports", replace(parts.services.ports, learner=None))
+    with pytest.raises(ServiceError, match="MNEMOLOG_EXTRACT_URL"):
+        learn()
+
+
+def test_deleting_a_conversation_takes_any_number_of_memories(call, learn, texts, parts, monkeypatch):
+    monkeypatch.setattr(parts.services.ports.learner, "replaces", False)
+    for piece in range(6):
+        assert len(learn(" ".join(f"I own item{piece}x{n}." for n in range(21)))["added"]) == 20
+    call("conversations.delete", name="chat", user="ann")
+    assert texts() == call("conversations.messages", name="chat", user="ann")["items"] == []
+
+
+@pytest.mark.parametrize("sent", [False, True])
+@pytest.mark.parametrize("step", range(5))
+def test_a_call_that_dies_at_any_command_is_completed_by_its_repeat(call, say, learn, texts, parts, step, sent):
+    learn("I live in Berlin.", name="old")
+    say("I live in Lisbon.", "My cat is old.")
+    bus, commands = parts.services.ports.bus, []
+
+    async def propose(envelopes, real=bus._propose):
+        commands.extend(envelopes)
+        dies = len(commands) == step + 1
+        outcomes = await real(envelopes) if sent or not dies else None
+        if dies:
+            raise Unavailable
+        return outcomes
+
+    def repeat(action):
+        try:
+            return action()
+        except ServiceError:
+            return action()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(bus, "_propose", propose)
+        patch.setattr(parts.services.ports.learner, "bus", bus)
+        patch.setattr(undo, "BATCH_LIMIT", 1)
+        patch.setattr(undo, "_COMMANDS_AT_ONCE", 1)
+        repeat(learn)
+        done = repeat(lambda: call("undo.apply", conversation="chat", user="ann"))
+    assert (len(commands), texts()) == (6 - sent, ["I live in Berlin."])
+    assert len(call("undo.apply", of=done["id"])["changes"]) == 5
+    assert sorted(texts()) == ["I live in Lisbon.", "My cat is old."]
+    assert call("undo.apply", conversation="chat", user="ann")["id"] != done["id"]
+    assert texts() == ["I live in Berlin."]
+
+
+@pytest.mark.parametrize("seed", [0, 5, 7])
+def test_writers_are_undone_newest_first_and_brought_back(call, learn, writer, seed):
+    def snapshot():
+        return [(one["id"], one["text"], one["metadata"], one["expires"]) for one in call("memories.page")["items"]]
+
+    dice, states = random.Random(seed), []
+    known = [learn(f"I live in {city}.")["added"][0]["id"] for city in ("Berlin", "Lisbon")]
+    for name in "abc":
+        states.append(snapshot())
+        for _ in range(8):
+            text, expires = dice.choice("xyz"), dice.choice([None, to_text(now() + DAY), to_text(now() - DAY)])
+            operation, arguments = dice.choice([
+                ("add", {"user": "ann", "text": text, "key": dice.choice("kl"), "expires": expires}),
+                ("update", {"id": dice.choice(known), **dice.choice([{"text": text}, {"metadata": {text: 1}}])}),
+                ("retire", {"id": dice.choice(known)}),
+                ("restore", {"id": dice.choice(known)}),
+            ])  # fmt: skip
+            with contextlib.suppress(ServiceError):
+                known.append(call(f"memories.{operation}", writer(name), **arguments)["id"])
+        for entry in call("memories.page")["items"]:  # a write that changes nothing would stay, as a conflict
+            call("memories.update", writer(name), id=entry["id"], text=entry["text"] + name)
+    undone = []
+    for name in "cba":
+        undone.append((snapshot(), call("undo.apply", writer("me", "auditor"), writer=name)))
+        assert (undone[-1][1]["conflicts"], snapshot()) == ([], states.pop())
+    for state, done in reversed(undone):
+        if done["changes"]:
+            call("undo.apply", of=done["id"])
+        assert snapshot() == state
+
+
+def test_a_plan_holds_to_its_times_but_takes_what_is_learned_later(call, say, learn, texts):
+    call("memories.add", text="before", user="ann", conversation="chat")
+    since = call("memories.add", text="within", user="ann", conversation="chat")["created"]
+    say("I like tea.")
+    conditions = {"conversation": "chat", "user": "ann", "since": since}
+    plan = call("undo.preview", **conditions)
+    learn()
+    learn("I like rum.")
+    call("undo.apply", **conditions, until=plan["until"])
+    assert texts() == ["before", "I like rum."]
+
+
+def test_a_taken_key_is_a_conflict(call, writer):
+    old = call("memories.add", text="old", user="ann", key="k")
+    call("memories.retire", writer("a"), id=old["id"])
+    call("memories.add", text="new", user="ann", key="k")
+    done = call("undo.apply", writer="a", user="ann")
+    assert (done["changes"], [one["reason"] for one in done["conflicts"]]) == ([], ["key-taken"])
+
+
+def test_rights_and_limits_of_undo(call, context, learn, writer, texts, monkeypatch):
+    (tea,) = learn("I like tea.")["added"]
+    learn("I like rum.", user="bob")
+    assert {one["user"] for one in call("undo.preview", writer("a", "auditor"), conversation="chat")["changes"]} == {
+        "ann",
+        "bob",
+    }
+    done = call("undo.apply", context("ann"), writer="token/None")
+    assert texts() == ["I like rum."]
+    monkeypatch.setattr(undo_selection, "UNDO_LIMIT", 1)
+    for operation, ctx, arguments, reason in [
+        ("undo.apply", context(), {"conversation": "chat"}, "forbidden"),
+        ("undo.apply", context("bob"), {"conversation": "chat", "user": "ann"}, "forbidden"),
+        ("undo.preview", context("bob"), {"of": done["id"]}, "not-found"),
+        ("undo.preview", context(right="auditor"), {"conversation": "chat"}, "forbidden"),
+        ("undo.apply", context("bob"), {}, "invalid"),
+        ("undo.apply", context("bob"), {"conversation": "chat"}, "too-large"),
+        ("memories.restore", context("bob"), {"id": tea["id"]}, "not-found"),
+        ("learning.origin", context("bob"), {"id": tea["id"]}, "not-found"),
+        ("learning.learn", context("bob"), {"name": "chat", "user": "ann"}, "forbidden"),
+    ]:
+        with pytest.raises(ServiceError) as error:
+            call(operation, ctx, **arguments)
+        assert error.value.reason == reason
+
+
+def test_learning_and_previews_read_the_same_beside_ten_times_the_data(call, say, learn, writer, parts, monkeypatch):
+    store, read, thread = parts.core.store, [], threading.current_thread()
+
+    def count(function, *, anywhere=False):
+        async def counted(*args, **kwargs):
+            found = await function(*args, **kwargs)
+            read.append(len(found) * (anywhere or threading.current_thread() is thread))
+            return found
+
+        return counted
+
+    for name in ("page", "rows", "names", "offsets"):
+        monkeypatch.setattr(store, name, count(getattr(store, name)))
+    monkeypatch.setattr(fact_index, "read_at", count(fact_index.read_at, anywhere=True))
+    costs = []
+    for user, others in (("ann", 20), ("bob", 180)):
+        say(*["I like tea."] * others, user="crowd")
+        call("memories.add_many", memories=[{"text": "I like tea.", "user": "crowd", "conversation": "chat"}] * others)
+        call("memories.add", writer(user), text="Hates tea.", user=user)
+        read.clear()
+        learn("I like tea.", user=user)
+        for conditions in ({"conversation": "chat", "user": user}, {"writer": user}):
+            assert call("undo.preview", writer("me", "auditor"), **conditions)["changes"]
+        costs.append(sum(read))
+    assert costs[1] < 1.5 * costs[0] < 180
+
+
+def test_a_search_does_not_read_what_a_large_undo_has_retired(call, parts, monkeypatch):
+    call("memories.add", text="Likes tea.", user="ann")
+    call("memories.add_many", memories=[{"text": "junk", "user": "ann", "conversation": "bad"}] * 150)
+    call("memories.search", query="junk", user="ann", strict=True)
+    call("undo.apply", conversation="bad", user="ann")
+    rows, read = parts.core.store.rows, []
+    monkeypatch.setattr(parts.core.store, "rows", lambda at, keys: read.extend(keys) or rows(at, keys))
+    assert [hit["text"] for hit in call("memories.search", query="junk", user="ann")["items"]] == ["Likes tea."]
+    assert len(read) < 10
