@@ -21,6 +21,7 @@ from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.nights import NIGHTS, report_nights
+from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.runtime.retention.remains import NotPurged
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.retention.sweeper import Retention, RetentionReport
@@ -126,6 +127,7 @@ async def retention(settings: Settings, options: argparse.Namespace) -> int:
                 counts: Counts = await worker.preview(as_of, options.tenant)
                 report = RetentionReport()
             else:
+                await PeopleUpkeep(held.propose, held.store, held.due.partitions).extend_holds()
                 report = await worker.sweep(as_of, options.tenant)
                 counts = report.done
         _print_counts(counts, report.refused, as_of, dry=options.dry_run, as_json=options.json)
