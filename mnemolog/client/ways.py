@@ -1,9 +1,51 @@
-"""Earlier names of the transports, for programs that import them."""
+"""The transports as they were released, for programs that import them. `Memory` uses `mnemolog.client.transport`."""
 
-from mnemolog.client.http_transport import HttpTransport as ToServer
-from mnemolog.client.transport import FolderTransport as ToFolder
-from mnemolog.client.transport import Token
-from mnemolog.client.transport import Transport as Way
-from mnemolog.client.transport import open_transport as way
+from __future__ import annotations
+
+import os
+from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from mnemolog.client.requests import ClientRequest, HttpAnswer
+from mnemolog.client.transport import Token, open_transport
 
 __all__ = ["ToFolder", "ToServer", "Token", "Way", "way"]
+
+
+class Way:
+    """A transport that can send on other threads."""
+
+    def __init__(self, where: str | os.PathLike[str] | None, token: Token | None) -> None:
+        self._transport = open_transport(where, token)
+        self._threads = ThreadPoolExecutor(32)
+
+    def send(self, request: ClientRequest[Any]) -> HttpAnswer:
+        """Return the response. Raises Unavailable if there is none."""
+        return self._transport.send(request)
+
+    def begin(self, request: ClientRequest[Any]) -> Future[HttpAnswer]:
+        """Send a request on another thread."""
+        return self._threads.submit(self.send, request)
+
+    def close(self) -> None:
+        """Close the connections or the folder."""
+        self._threads.shutdown()
+        self._transport.close()
+
+
+class ToFolder(Way):
+    """The same, to a folder."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, None)
+
+
+class ToServer(Way):
+    """The same, to a server."""
+
+    def __init__(self, url: str, token: Token | None) -> None:
+        super().__init__(url, token or "")
+
+
+way = Way
