@@ -35,11 +35,19 @@ CREATE TABLE IF NOT EXISTS view_rows (id INTEGER PRIMARY KEY, key TEXT UNIQUE, f
 CREATE TABLE IF NOT EXISTS view_indexes (id INTEGER PRIMARY KEY, name TEXT UNIQUE, size INTEGER);
 CREATE TABLE IF NOT EXISTS view_places ("index" INTEGER, score INTEGER, "row" INTEGER, family TEXT,
     PRIMARY KEY ("index", score, "row")) WITHOUT ROWID;
-CREATE UNIQUE INDEX IF NOT EXISTS view_places_row ON view_places ("row", family);
+CREATE INDEX IF NOT EXISTS view_places_row ON view_places ("row");
 CREATE TABLE IF NOT EXISTS view_offsets (list INTEGER, "offset" INTEGER, PRIMARY KEY (list, "offset")) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS view_attachments ("row" INTEGER, name TEXT, value BLOB, PRIMARY KEY ("row", name));
 CREATE TABLE IF NOT EXISTS view_meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID;
 """
+_OF_INDEX = '"index" = (SELECT id FROM view_indexes WHERE name = ?1)'
+_DEEP_PAGE = f"""
+WITH first AS (SELECT score FROM view_places WHERE {_OF_INDEX} ORDER BY score {{order}} LIMIT 1 OFFSET ?3)
+SELECT score, key, fields, checksum FROM view_places CROSS JOIN view_rows ON id = "row"
+WHERE {_OF_INDEX} AND score {{on}} (SELECT score FROM first) ORDER BY score {{order}}, key {{order}} LIMIT ?2
+OFFSET ?3 - (SELECT count(*) FROM view_places WHERE {_OF_INDEX} AND score {{before}} (SELECT score FROM first))
+"""  # noqa: S608 -- ours
+"""Skips by the places alone; of the skipped rows it reads only those that tie with the first wanted one."""
 _DISTRUSTED = "distrusted"
 _MAX = (1 << 63) - 1
 _FEW = 16
@@ -201,6 +209,14 @@ class SqliteStore:
             return ((score, key, checked(key, text, said)) for score, key, text, said in rows)
 
         def read(limit: int, skip: int, database: sqlite3.Connection) -> Sequence[tuple[int, str, Row]]:
+            if skip > _FEW and after is None:
+                deep = _DEEP_PAGE.format(
+                    order=order, before=">" if newest_first else "<", on="<=" if newest_first else ">="
+                )
+                return [
+                    (score, key, checked(key, *row))
+                    for score, key, *row in database.execute(deep, (index, limit, skip))
+                ]
             return list(entries(limit, skip, database))
 
         def sift(database: sqlite3.Connection) -> Sequence[tuple[int, str, Row]]:

@@ -623,6 +623,15 @@ async def test_offsets_are_listed_once_and_read_by_range(store):
 
 
 @story
+async def test_a_deep_page_may_begin_among_ties(store):
+    await write(store, *(Rank(f"k{n:03}", "f", "i", n // 7) for n in reversed(range(400))))
+    for newest in (False, True):
+        ordered = sorted((f"k{n:03}" for n in range(400)), reverse=newest)
+        for skip in (*range(300, 308), 399, 400):
+            assert await keys(store, "i", skip=skip, limit=9, newest_first=newest) == ordered[skip : skip + 9]
+
+
+@story
 async def test_ties_are_ordered_by_id(store):
     ids = [f"t/memory/{n:02x}0a0aff-0000-8000-8000-0000000000ff" for n in (0, 9, 10, 127, 128, 255)]
     index = '["memories","t"]'

@@ -16,6 +16,7 @@ _PACKED = b"\x01"
 _WINDOW = -11
 """Deflate without a header, looking back 2 KiB."""
 _HEADERS = (
+    b'","rules":"21062be71db69a4a97b389544e8cf491943022e4802bfc328f2f6718d84ecb99","ce_specversion"'  # the default
     b'memory.add-memory.v1session.append-events.v1message.add-messages.v1","tenant":"local","actor":"anonymous"}'
     b'client/token/memory.memory-added.v1session.event-appended.v1{"ce_type":"message.message-added.v1","ce_time":"202'
     b'Z","ce_subject":"message/","tenant":"local","stream":"","version":"0","slot":"","ordinal":"","command":"'

@@ -29,7 +29,7 @@ from mnemolog.domain.ports.audit import OnProgress, silent
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import partition_of
-from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord, Position, named
+from mnemolog.domain.values.records import CONTROL_KEY, START, CommandRecord, FactRecord, Position, named
 from mnemolog.domain.values.rules import Rules
 
 _PAGE = 500
@@ -181,7 +181,7 @@ class Derive:
                 f"facts come from commands up to offset {decided.offset}, but the command log ends at {following}"
             )
         at, oldest = first, Position(decided.epoch, first)
-        while expired := await facts.below(oldest, _PAGE):
+        while oldest > START and (expired := await facts.below(oldest, _PAGE)):
             self._unexplained(expired, oldest)
         while at < decided.offset:
             commands = await log.commands(share.partition, at, _PAGE)

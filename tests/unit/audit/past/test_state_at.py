@@ -61,18 +61,20 @@ async def _at_every_moment(seed: int) -> None:
         live.append((Position.parse(source), dict(cut.all_rows.get(0, {}))))
     for position, rows in live[:: max(1, len(live) // 12)]:
         found: dict[str, Any] = {}
+        being_erased = set()
         for tenant in tenants:
             state = await replayed(told.log, 1, About(tenant=tenant), Moment(position=position), project)
             found |= {row.key: row for row in state.rows}
+            being_erased |= {lost.stream for lost in state.lost if not lost.versions}
         assert found.keys() <= rows.keys()
-        hidden = rows.keys() - found.keys()
+        hidden = rows.keys() - found.keys() - being_erased
         gone = [row for key, row in rows.items() if _kind(key) == "owner"]
         for key in hidden:
             row = rows[key]
             below = [one["below"] for one in gone if row.items() >= {n: one[n] for n in ("agent", "invoker")}.items()]
             parent = "/session/" in key or row.get("ordinal", 0) < max(below, default=0)
             internal = _kind(key) in {"hidden", "owner", "group", "erasure", "trace"}
-            assert parent or internal, "only what a hidden parent hides may be left out"
+            assert parent or internal, f"no hidden parent hides {key}"
         for key, row in found.items():
             assert {n: v for n, v in row.fields.items() if n != "session"} == rows[key]
 

@@ -1,0 +1,112 @@
+"""A request costs what its answer needs: Redis counts its commands, and the system the bytes that Kafka sends."""
+
+import operator
+import os
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+import redis
+
+from mnemolog.domain.values.ids import slot_of
+from mnemolog.gateway.app import operations
+from tests.servers_redis import RedisServer
+from tests.system.reading import list_reads, running, serving, store_ann, store_session, write
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+PARTITIONS = 4
+
+
+class Cost(NamedTuple):
+    commands: int
+    scans: int
+    sent: int
+
+
+def list_all_reads(ids, erasure):
+    paths = [f"erasures/{erasure}", f"erasures/{erasure}/receipt", "overview", "principals", "usage?limit=1"]
+    return [
+        *list_reads(**ids),
+        *(("GET", f"/audit/{path}", None) for path in paths),
+        ("GET", f"/memories/{ids['memory']}/origin", None),
+        ("GET", "/people/ann/erasure", None),
+        ("POST", "/undo/preview", {"conversation": "trip", "user": "ann"}),
+        ("GET", f"/memories/{ids['memory']}/answers", None),
+        ("GET", f"/messages/{ids['message']}/given", None),
+        *(
+            ("POST", path, {"user": "ann", "query": "tea"})
+            for path in ("/memories/search", "/messages/search", "/context")
+        ),
+        ("POST", "/v1/admin/retentionConfig/preview", {"messageDays": 30}),
+    ]
+
+
+def test_every_route_that_reads_is_measured():
+    reads = list_all_reads(dict.fromkeys(("memory", "message", "space", "session"), "id"), "id")
+    measured = [f"{method} {path.partition('?')[0]}" for method, path, _ in reads]
+    routes = [f"{one.method} {one.path}" for one in operations() if one.effect == "read" or "/audit/" in one.path]
+    patterns = {route: re.compile(re.sub(r"\\{\w+\\}", "[^/]+", re.escape(route))) for route in routes}
+    assert [route for route, pattern in patterns.items() if not any(map(pattern.fullmatch, measured))] == []
+
+
+def store_others(http, space, people):
+    for number in people:
+        user = f"user-{number}"
+        messages = [{"role": "user", "text": os.urandom(500).hex()} for _ in range(60)]
+        write(http, "POST", "/conversations/chat/messages", {"user": user, "messages": messages})
+        write(http, "POST", "/memories/batch", {"memories": [{"user": f"{user}-{n}", "text": "x"} for n in range(5)]})
+        store_session(http, space, user, 10)
+
+
+def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
+    if kafka.broker is None or not Path(f"/proc/{kafka.broker.pid}/io").exists():
+        pytest.skip("bytes are counted for a local broker on Linux only")
+    server = RedisServer()
+    client = redis.Redis.from_url(server.url)
+    request.addfinalizer(server.remove)
+    request.addfinalizer(client.close)
+    prefix = kafka.topics(PARTITIONS).prefix
+    settings = {"runtime": "kafka", "kafka": kafka.servers, "redis": server.url, "partitions": PARTITIONS}
+    settings |= {"topic_prefix": prefix, "data": tmp_path, "token_key": "5e" * 32}
+
+    def read_counters():
+        calls = {name: stats["calls"] for name, stats in client.info("commandstats").items()}
+        sent = re.search(r"wchar: (\d+)", Path(f"/proc/{kafka.broker.pid}/io").read_text())[1]
+        return Cost(sum(calls.values()), calls.get("cmdstat_scan", 0) + calls.get("cmdstat_keys", 0), int(sent))
+
+    def measure(requests):
+        """Return the least cost of some requests: workers that poll add to it."""
+        costs = []
+        for one in requests:
+            before = read_counters()
+            write(http, *one)
+            costs.append([new - old for new, old in zip(read_counters(), before, strict=True)])
+        return Cost(*map(min, *costs))
+
+    def measure_all():
+        write(http, "POST", "/v1/memories/search", {"agentID": "assistant", "invokerID": "user-0-0", "query": "x" * 5})
+        costs = {f"{read[1]} {read[2] or ''}".strip(): measure([read] * 2) for read in list_all_reads(ids, erasure)}
+        leavers = [write(http, "POST", "/memories", {"user": user, "text": "x"})["user"] for user in ("cy", "di", "ed")]
+        return costs | {"forget": measure([("DELETE", f"/people/{user}") for user in leavers])}
+
+    with running(None, "worker", "all", **settings) as worker, serving(None, "--no-auth", **settings) as http:
+        ids = store_ann(http)
+        write(http, "POST", "/memories", {"user": "bob", "text": "x"})
+        erasure = write(http, "DELETE", "/people/bob")["id"]
+        store_others(http, ids["space"], range(8))
+        small = measure_all()
+        store_others(http, ids["space"], range(8, 80))
+        large = measure_all()
+        worker.terminate()
+        worker.wait()
+        client.delete(f"{prefix}mnemolog:1:{{p{(slot_of('local', 'assistant', 'ann') + 1) % PARTITIONS}}}:at")
+        statuses = [http.get(path).status_code for path in ("/people", f"/memories/{ids['memory']}", "/health/ready")]
+        assert statuses == [503, 200, 200], "a lost partition stops no other"
+    allowed = {name: Cost(cost.commands * 2 + 60, 0, cost.sent * 1.5 + 300_000) for name, cost in small.items()}
+    for name in ("forget", "/people/ann/erasure", "/people/ann/export"):
+        # They look for similar names among those of the tenant: a command for each index of a person.
+        allowed[name] = allowed[name]._replace(commands=allowed[name].commands + 8 * 72)
+    assert {
+        name: (small[name], cost) for name, cost in large.items() if any(map(operator.gt, cost, allowed[name]))
+    } == {}
