@@ -103,7 +103,11 @@ async def open_services(settings: Settings, deployment: Deployment) -> AsyncIter
 class NoIndex:
     """Takes the place of the search index and its model, which belong to the server."""
 
-    def __getattr__(self, name: str) -> NoReturn:
+    def __getattr__(self, name: str) -> NoIndex:
+        return self
+
+    def __call__(self, *_: object) -> NoReturn:
+        """Raise Unavailable."""
         message = "an operator's command cannot search; ask the server"
         raise Unavailable(message)
 

@@ -10,6 +10,8 @@ import pytest
 from mnemolog.audit import fact_index
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import DAY, to_text
+from mnemolog.projections.search import ScopedSearch
+from mnemolog.runtime.bootstrap import NoIndex
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.parts import Parts
@@ -109,6 +111,15 @@ def test_a_message_of_a_replaced_memory_is_marked_and_deleting_takes_the_predece
     assert call("erasures.preview", kind="message", id=lisbon["sources"][0])["memories"] == 1
     call("memories.delete", id=lisbon["id"])
     assert texts() == texts(retired=True) == []
+
+
+def test_a_worker_without_vectors_finds_what_is_outdated_by_words(learn, texts, parts, monkeypatch):
+    learner, nothing = parts.services.ports.learner, NoIndex()
+    monkeypatch.setattr(learner, "search", ScopedSearch(parts.core.store, nothing, nothing, nothing, wait=1))
+    monkeypatch.setattr(learner, "mode", "words")
+    learn("I live in Berlin.")
+    learn("I live in Lisbon.")
+    assert texts() == ["I live in Lisbon."]
 
 
 def test_a_babbling_model_is_asked_three_times_and_again_only_on_request(say, learn, model, texts):
