@@ -16,6 +16,7 @@ from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
 from mnemolog.domain.values.schema import Command
+from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.service.bus import EnvelopeFactory
@@ -39,6 +40,11 @@ class Operator(Protocol):
     @property
     def queries(self) -> StoreQueries:
         """The views. They include all commands that were accepted before."""
+        ...
+
+    @property
+    def people(self) -> StorePeople:
+        """What the views contain about people."""
         ...
 
     @property

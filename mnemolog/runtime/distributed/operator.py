@@ -9,6 +9,7 @@ from typing import Self
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.schema import Command
+from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.runtime.distributed.clients import cluster
@@ -46,6 +47,11 @@ class RemoteOperator:
     def queries(self) -> StoreQueries:
         """The views in Redis."""
         return self._held.queries
+
+    @property
+    def people(self) -> StorePeople:
+        """What the views contain about people."""
+        return StorePeople(self._held.store, self._held.partitions)
 
     @property
     def due(self) -> StoreDue:

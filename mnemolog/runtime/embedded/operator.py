@@ -72,6 +72,7 @@ class LocalOperator:
         self.store = await open_views(self._folder)
         self._log = self._folder.log()
         self.queries = StoreQueries(self.store)
+        self.people = StorePeople(self.store)
         self.due = StoreDue(self.store)
         self.usage = self._folder.usage()
         return self
@@ -102,7 +103,7 @@ class LocalOperator:
 
     async def _finish_erasures(self) -> None:
         """Finish what this command or a killed program has begun."""
-        notes = [note for note in await StorePeople(self.store).notes() if note.what != "hold"]
+        notes = [note for note in await self.people.notes() if note.what != "hold"]
         if not (notes or is_dirty(self._folder) or await self._has_work_left()):
             return
         lock = SequencingLock(self._folder)
