@@ -65,7 +65,14 @@ class Answers(UseCases):
             if not is_current(memory, self.ports.clock()):
                 status = "retired"
             return GivenItem(
-                id=identifier, version=version, status=status, kind="memory", text=text, current_text=memory["content"]
+                id=identifier,
+                version=version,
+                status=status,
+                kind="memory",
+                text=text,
+                current_text=memory["content"],
+                user=memory["invoker"],
+                agent=memory["agent"],
             )
         message = await self.ports.queries.message(ctx.tenant, identifier)
         if message is None or not ctx.principal.sees(message["invoker"]):
@@ -77,6 +84,8 @@ class Answers(UseCases):
             status=status,
             kind="message",
             text=message["content"],
+            user=message["invoker"],
+            agent=message["agent"],
             conversation=message["group"],
         )
 

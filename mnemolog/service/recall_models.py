@@ -94,6 +94,8 @@ class GivenItem(ResultModel):
     kind: Kind | None = None
     text: str | None = None
     current_text: str | None = None
+    user: str | None = None
+    agent: str | None = None
     conversation: str | None = None
 
 
