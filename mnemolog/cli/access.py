@@ -13,7 +13,7 @@ import json
 import secrets
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -224,8 +224,12 @@ def _revocation(kind: str, identifier: str) -> Command:
 
 async def _valid(hand: Operator, kind: str, user: str | None = None) -> list[dict[str, Any]]:
     """Return the valid credentials without secrets, of one user if one is given."""
-    ask = {"clients": hand.queries.all_clients, "tokens": hand.queries.all_tokens, "keys": hand.queries.all_keys}
-    rows: Sequence[Mapping[str, Any]] = await ask[kind]()
+    ask: dict[str, Callable[[], Awaitable[Sequence[Mapping[str, Any]]]]] = {
+        "clients": hand.queries.all_clients,
+        "tokens": hand.queries.all_tokens,
+        "keys": hand.queries.all_keys,
+    }
+    rows = await ask[kind]()
     rows = [dict(row) | ({"user": user} if user else {}) for row in rows if user is None or speaks_for(row, user)]
     return [{name: value for name, value in row.items() if "sha256" not in name} for row in rows]
 

@@ -156,7 +156,7 @@ def fetch_files(model: BuiltinModel) -> None:
     try:
         find_files(model)
     except (MissingModelError, WrongFilesError) as error:
-        # The hub's client trusts its cache, and falls back on half a download, unless it is forced.
+        # The hub's client trusts its cache unless it is forced.
         model_hub.download(model, force=isinstance(error, WrongFilesError))
 
 

@@ -23,6 +23,7 @@ REPOSITORY = "sentence-transformers/all-MiniLM-L6-v2"
 REVISIONS = ("1110a243fdf4706b3f48f1d95db1a4f5529b4d41", "main")
 """The commit that is meant; and the branch, as a company's mirror may have nothing else."""
 _FILES = ["*.json", "vocab.txt", "model.safetensors"]
+_TIMEOUT = 30
 _PAUSES = (2, 5)
 """How many seconds pass before it is tried again, when the hub did not answer."""
 
@@ -68,10 +69,14 @@ def cached(model: BuiltinModel) -> Iterator[Path]:
 
 def download(model: BuiltinModel, *, force: bool) -> None:
     """Download a model's files into the hub's cache; with `force`, also those that it has. Raises Unavailable."""
+    from huggingface_hub import model_info
+
     for pause in (*_PAUSES, None):
         reasons = []
         for revision in model.revisions:
             try:
+                if force:  # without the hub, the client would silently return what its cache has
+                    model_info(model.repository, revision=revision, timeout=_TIMEOUT)
                 _snapshot(model, revision, force_download=force)
             except Exception as error:  # noqa: BLE001 -- the client's errors have no base class in common
                 reasons.append(str(error.__cause__ or error).strip().partition("\n")[0].rstrip("."))
@@ -90,7 +95,8 @@ def _snapshot(model: BuiltinModel, revision: str, **options: Any) -> Path:
     from huggingface_hub import snapshot_download
     from huggingface_hub.utils.tqdm import disable_progress_bars
 
-    logging.getLogger("httpx").setLevel(logging.WARNING)  # it tells of each request
+    for name in ("httpx", "httpx2"):
+        logging.getLogger(name).setLevel(logging.WARNING)  # it tells of each request
     if not sys.stderr.isatty():
         disable_progress_bars()
     return Path(snapshot_download(model.repository, revision=revision, allow_patterns=_FILES, **options))

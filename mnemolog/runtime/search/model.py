@@ -235,7 +235,7 @@ class Loading:
 
     async def purge(self, gone: Sequence[str]) -> bool:
         """Remove memories from a folder's index and from its files; return False if it is not open."""
-        vectors = self._vectors
+        vectors: object = self._vectors
         if isinstance(vectors, Scrubs):
             await vectors.purge(gone)
         return vectors is not None

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from mnemolog.runtime.sharing.holder import HolderThread
 
 _log = logging.getLogger(__name__)
-_ERASING = ("erase", "delete", "undo")
+_ERASING = ("erase", "delete")
 """The verbs of operations that leave something to remove from the files."""
 _AT_ONCE = 16
 _FINALIZER_WAIT = 3.0

@@ -12,10 +12,12 @@ import numpy as np
 import pytest
 
 from mnemolog.client import Memory, Unavailable
+from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.embedding.model_hub import MULTILINGUAL
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.runtime.search.endpoint import EndpointEmbedder
 from mnemolog.runtime.settings.settings import BadConfiguration
+from tests.waiting import until
 
 pytestmark = pytest.mark.unit
 
@@ -88,12 +90,30 @@ def test_what_is_added_while_the_endpoint_is_away_is_found_later(endpoint, tmp_p
             endpoint.status = 503
 
 
+def test_a_deletion_does_not_wait_for_the_endpoint(endpoint, tmp_path, monkeypatch):
+    removed, apply = [], EdgeVectors.apply
+
+    async def record(self, partition, points, gone, checkpoint):
+        await apply(self, partition, points, gone, checkpoint)
+        removed.extend(gone)
+
+    monkeypatch.setattr(EdgeVectors, "apply", record)
+    with Memory(tmp_path, model="api:mini") as memory:
+        entry = memory.add("Ann likes tea", user="ann")
+        assert memory.search("tea", user="ann", mode="meaning")
+        endpoint.status = 503
+        memory.add("This one holds up the index", user="ann")
+        memory.delete(entry.id)
+        until(lambda: entry.id in removed)
+
+
 @pytest.mark.skipif("TEST_EMBED_URL" not in os.environ, reason="TEST_EMBED_URL names no endpoint")
 def test_a_real_endpoint(tmp_path, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_EMBED_URL", os.environ["TEST_EMBED_URL"])
     texts = ["Ann prefers dark mode.", "The dog is called Rex.", "1,2;3. " * 400]
     with Memory(tmp_path, model=f"api:{os.environ['TEST_EMBED_MODEL']}") as memory:
         memory.add_many([{"text": text} for text in texts], user="ann")
+        until(lambda: not memory.search("anything", user="ann").missing)
         for query, text in zip(["display settings", "her pet", texts[2]], texts, strict=True):
             assert memory.search(query, user="ann", mode="meaning")[0].text == text
 
