@@ -115,7 +115,7 @@ def _whole(characters: Codes, within: NDArray[np.bool_]) -> tuple[Codes, NDArray
         return np.zeros(0, np.uint64), begins
     at = np.flatnonzero(within)
     first = np.searchsorted(at, begins)
-    place = np.arange(len(at)) - np.repeat(first, np.diff([*first, len(at)]))
+    place = np.arange(len(at)) - np.repeat(first, np.diff(first, append=len(at)))
     return np.add.reduceat(characters[at] * _POWERS[place % len(_POWERS)], first), begins
 
 
@@ -140,7 +140,7 @@ def _compounds(characters: Codes, kinds: NDArray[np.uint8]) -> list[tuple[Codes,
     within = words.copy()
     within[at] = True
     wholes, begins = _whole(characters, within)
-    compound = np.unique(np.searchsorted(begins, at, "right") - 1)
+    compound = np.flatnonzero(np.bincount(np.searchsorted(begins, at, "right") - 1))  # np.unique imports numpy.ma
     fours, seconds = _fours(characters, within)
     mixed = ~(words[seconds] & words[seconds + 1])
     return [(wholes[compound], begins[compound]), (fours[mixed], seconds[mixed])]

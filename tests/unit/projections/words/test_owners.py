@@ -132,3 +132,47 @@ def test_a_search_that_is_given_up_spoils_none_after_it() -> None:
             assert await said(kept, "tea milk") == await said(Words(owner.store), "tea milk")
 
     asyncio.run(story())
+
+
+async def is_kept_by_a_check(words: Words) -> bool:
+    await words._owners._check(SCOPE, words._owners._entries[SCOPE])
+    return SCOPE in words._owners._entries
+
+
+@pytest.mark.parametrize("added", [0, 1, 2])
+@pytest.mark.parametrize("also", ["", "changed", "removed", "changed and removed"])
+def test_a_check_drops_an_owner_unless_memories_were_only_added(added, also):
+    async def story():
+        owner = Owner(0)
+        kept = Words(owner.store)
+        await owner.add()
+        await owner.add()
+        await said(kept, "tea")
+        if "removed" in also:
+            await owner.write(Drop(keys.memory(SCOPE.tenant, owner.ids.pop())))
+        if "changed" in also:
+            await owner.change(owner.row(1))
+        for _ in range(added):
+            await owner.add()
+        assert await is_kept_by_a_check(kept) == (not also)
+        assert await said(kept, "tea") == await said(Words(owner.store), "tea")
+
+    asyncio.run(story())
+
+
+def test_a_check_during_a_long_first_read_keeps_its_work(monkeypatch):
+    async def story():
+        owner = Owner(0)
+        kept, checks = Words(owner.store), []
+        await owner.add()
+
+        async def check_first(work, *arguments):
+            checks.append(await is_kept_by_a_check(kept))
+            return work(*arguments)
+
+        monkeypatch.setattr(asyncio, "to_thread", check_first)
+        await said(kept, "tea")
+        await said(kept, "milk")
+        assert checks == [True]
+
+    asyncio.run(story())
