@@ -34,7 +34,7 @@ from mnemolog.gateway.console import files
 from mnemolog.gateway.console.door import API, ConsoleAuth
 from mnemolog.gateway.datarobot.routes import DATAROBOT
 from mnemolog.gateway.mcp.route import MCP
-from mnemolog.gateway.middleware import ROUTE, Branch, NormalizePath
+from mnemolog.gateway.middleware import ROUTE, NormalizePath
 from mnemolog.gateway.native.audit import AUDIT
 from mnemolog.gateway.native.commands import COMMANDS
 from mnemolog.gateway.native.erasures import FORGETTING
@@ -82,7 +82,7 @@ _ANSWERED = "mnemolog.answered"
 def create_app(gateway: Gateway) -> Starlette:
     """Return the ASGI app with all routes, and with the console if the settings enable it."""
     app = _App(
-        routes=Branch.of([*(_console(gateway) if gateway.settings.console else []), *_routes(gateway, operations())]),
+        routes=[*(_console(gateway) if gateway.settings.console else []), *_routes(gateway, operations())],
         middleware=[Middleware(NormalizePath)],
     )
     app.router.redirect_slashes = False
@@ -90,7 +90,7 @@ def create_app(gateway: Gateway) -> Starlette:
 
 
 class _App(Starlette):
-    """Starlette with one handler for its errors: its own two take time for each request, and ours need neither."""
+    """Starlette with one handler for its errors: its own would raise them again, and users' text would be logged."""
 
     def build_middleware_stack(self) -> ASGIApp:
         """Return the router in its middleware."""

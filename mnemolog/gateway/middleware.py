@@ -2,16 +2,14 @@
 
 1. A request is reported under its route's template, never its path, because paths contain ids.
 2. If a request is traced, the commands that it sends carry its span, which is a child of the caller's.
-3. To find a route quickly, a request is compared only with routes that have the same first part.
-4. Until the gateway is ready, `Gate` passes on only requests for health and metrics.
+3. Until the gateway is ready, `Gate` passes on only requests for health and metrics.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable
 from typing import Protocol
 
-from starlette.routing import BaseRoute, Match, Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from mnemolog.gateway.responses import Problem, render_error
@@ -20,7 +18,6 @@ from mnemolog.service.errors import Failure
 ROUTE = "mnemolog.route"
 """The key in a request's scope under which the endpoint stores its route's template."""
 _UNMATCHED = "unmatched"
-_MATCHED = "mnemolog.matched"
 _QUIET = ("/health/", "/metrics")
 """Paths that are polled every few seconds. They are counted, but not traced."""
 _BROKEN = 500
@@ -108,41 +105,6 @@ class NormalizePath:
                     path = path[len(scheme) :].partition("/")[2]
             scope["path"] = "/" + path.lstrip("/")
         await self.app(scope, receive, send)
-
-
-class Branch(BaseRoute):
-    """Routes whose paths begin with the same part. Requests for other paths skip them all in one step."""
-
-    def __init__(self, part: str, routes: Sequence[Route]) -> None:
-        """`part` is the first part of the paths; `routes` are tried in their order."""
-        self._begins, self.routes = f"/{part}", routes
-
-    @classmethod
-    def of(cls, routes: Iterable[Route]) -> list[BaseRoute]:
-        """Group routes by the first part of their paths, which never is a parameter.
-
-        Within a group, their order stays.
-        """
-        found: dict[str, list[Route]] = {}
-        for route in routes:
-            found.setdefault(route.path.split("/")[1], []).append(route)
-        return [cls(part, several) for part, several in found.items()]
-
-    def matches(self, scope: Scope) -> tuple[Match, Scope]:
-        """Return the first route that accepts the request, or else one that matches only its path."""
-        almost: tuple[Match, Scope] = (Match.NONE, {})
-        if scope["path"].startswith(self._begins):
-            for route in self.routes:
-                match, found = route.matches(scope)
-                if match is Match.FULL:
-                    return match, {**found, _MATCHED: route}
-                if match is Match.PARTIAL and almost[0] is Match.NONE:
-                    almost = match, {**found, _MATCHED: route}
-        return almost
-
-    async def handle(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Pass the request to the matching route."""
-        await scope[_MATCHED].handle(scope, receive, send)
 
 
 _ALWAYS = ("/health/", "/metrics")

@@ -33,7 +33,6 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResp
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway.call import GatewaySettings
-from mnemolog.runtime.process.joined_writes import JoinedWrites
 from mnemolog.runtime.settings.checks import allowed_origins
 from mnemolog.runtime.settings.settings import Settings
 
@@ -62,7 +61,7 @@ class Heads(HttpToolsProtocol):
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as the parser has it
         """Start waiting for the first request."""
-        super().connection_made(cast("asyncio.Transport", JoinedWrites(transport, self.loop)))
+        super().connection_made(transport)
         self._wait(_KEEP_ALIVE)
 
     def connection_lost(self, exc: Exception | None) -> None:

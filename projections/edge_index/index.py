@@ -7,8 +7,7 @@ comes from the log, so an unreadable index is deleted and filled again, never re
 2. The checkpoint of a partition is a reserved point, written last in its batch, in the same record of the engine's
    write-ahead log. So even after `kill -9`, no checkpoint is ahead of its points.
 3. A folder belongs to one model and dimension, and is refused to any other.
-4. A search is exact and sees whole batches: it compares every point of the scope, without an approximate index. For
-   owners who are searched often, it does so in memory (`copies`).
+4. A search is exact and sees whole batches: it compares every point of the scope, without an approximate index.
 5. Removed ids are remembered for an hour, at most the newest 100,000, to ignore late upserts. After a restart this is
    not needed: replayed upserts are followed by their removal.
 6. Each checkpoint records the number of points. If the folder has another number, it is damaged.
@@ -32,7 +31,6 @@ import qdrant_edge as engine
 
 from mnemolog.domain.ports.storage import VectorHit
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.edge_index.copies import VectorCopies
 from mnemolog.projections.edge_index.folder import (
     BATCH,
     DOOMED,
@@ -125,8 +123,6 @@ _GONE_IDS = 100_000
 _SCRUB_SECONDS = 10.0
 # The write-ahead log shrinks only at a flush, which takes about 30 ms for as many points as this.
 _FLUSH_EVERY = 2_000
-_SHORT, _LONG = 1e-6, 1e15
-"""Lengths of a query outside of which the engine may not scale it to 1."""
 
 
 class EdgeVectors:
@@ -157,7 +153,6 @@ class EdgeVectors:
         # Two locks, so that searches go on while a writer looks up old vectors or waits for a flush.
         self._writing = threading.Lock()
         self._state = Sharing()
-        self._copies = VectorCopies(shard, dimension, self._state.reading)
 
     @classmethod
     def open(cls, path: str | Path, *, model: str, dimension: int) -> Self:
@@ -227,9 +222,7 @@ class EdgeVectors:
                     self._upsert([*upserts, *blanks, engine.Point(reserved(partition), blank, mark)])
                     if doomed:
                         self._shard.update(engine.UpdateOperation.delete_points(list(doomed)))
-                    self._copies.changed({key: said[OWNER] for key, (said, _) in fresh.items()}, removed)
                 except BaseException:
-                    self._copies.forget()
                     holds = holds._replace(points=points_in(self._shard))
                     raise
                 finally:
@@ -298,9 +291,6 @@ class EdgeVectors:
             if self._closed:
                 message = "the vector index was closed during the search; try again shortly"
                 raise Unavailable(message)
-            length = np.linalg.norm(query.astype(np.float64))
-            if _SHORT < length < _LONG and (copy := self._copies.of(whose)) is not None:
-                return copy.nearest(query / np.float32(length), top, some)
             hits = self._nearest(query, mine, top + 1)
             if cut_through_equals(hits, top):
                 members = self._shard.count(engine.CountRequest(filter=mine))
@@ -336,7 +326,6 @@ class EdgeVectors:
 
     async def close(self) -> None:
         """Flush everything to disk and release the folder. Calling it again does nothing."""
-        self._copies.close()
         with self._writing, self._state:
             if not self._closed:
                 self._closed = True

@@ -27,7 +27,6 @@ from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.projections.vectors.points import ModelMismatchError
 from tests import qdrants
-from tests.copied import copied
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -42,8 +41,8 @@ SCOPE = Scope("acme", "planner", "ada")
 ROOT = Path(__file__).resolve().parents[2]
 
 
-@pytest.fixture(params=["memory", "edge", "edge-copied", "qdrant-local", "qdrant-server"])
-def vectors(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Vectors]:
+@pytest.fixture(params=["memory", "edge", "qdrant-local", "qdrant-server"])
+def vectors(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Vectors]:
     """Give an empty index of each adapter."""
     made: Vectors
     match request.param:
@@ -51,8 +50,6 @@ def vectors(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.
             made = MemoryVectors(DIMENSION)
         case "edge":
             made = reopened(tmp_path)
-        case "edge-copied":
-            made = copied(tmp_path, MODEL, DIMENSION, monkeypatch)
         case _:
             made = qdrants.vectors(request.param.removeprefix("qdrant-"), MODEL, DIMENSION)
     yield made

@@ -15,7 +15,6 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from mnemolog.gateway.app import operations
-from mnemolog.gateway.middleware import Branch
 from mnemolog.gateway.openapi_schemas import RESOURCES
 from mnemolog.gateway.oversight.schemas import OVERSIGHT
 from tests.unit.gateway.fakes import Server, World, id_in
@@ -289,12 +288,9 @@ def test_every_route_is_in_the_document_and_every_entry_is_a_route() -> None:
     server = Server()
     document = server.send("GET", "/openapi.json").json()
     described = {(path, method.upper()) for path, methods in document["paths"].items() for method in methods}
-    branches = [branch for branch in server.app.routes if isinstance(branch, Branch)]
-    assert len(branches) == len(server.app.routes)
-    routes = [route for branch in branches for route in branch.routes]
     served = {
         (route.path.replace(":name}", "}"), method)
-        for route in routes
+        for route in server.app.routes
         for method in route.methods or ()
         if method != "HEAD"
     }
