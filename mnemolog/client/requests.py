@@ -184,6 +184,8 @@ def format_name(argument: str, value: object) -> str:
     if not isinstance(value, str) or not value.strip():
         message = f"{argument}: must be a text that is not blank, a whole number or a UUID"
         raise Invalid(message)
+    if type(value) is str and value.isascii():
+        return value
     return str(json.loads(_json(value)))  # the value of an enum's member, and no half of a surrogate pair
 
 

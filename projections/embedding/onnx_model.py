@@ -19,7 +19,9 @@ from __future__ import annotations
 import json
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
 from dataclasses import asdict, dataclass
+from functools import cached_property
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Self, cast
 
@@ -93,16 +95,15 @@ class OnnxEmbedder:
         are cores.
         """
         said = ModelExport.read(folder)
-        self._export = said
+        self._export, self._folder = said, folder
         self._threads = threads or min(cores(), _MOST_THREADS)
         try:
             self._tokenizer: Any = import_module("tokenizers").Tokenizer.from_file(str(folder / TOKENIZER))
-            self._by_one = _session(folder, 1)
-            self._by_all = _session(folder, self._threads) if self._threads > 1 else self._by_one
+            self._by_all = _session(folder, self._threads)
         except Exception as error:
             message = f"the export in {folder} cannot be loaded: {error}"
             raise Unusable(message) from error
-        self._has_tokens = len(self._by_one.get_outputs()) > 1
+        self._has_tokens = len(self._by_all.get_outputs()) > 1
         self._pool = ThreadPoolExecutor(self._threads, thread_name_prefix="mnemolog-embedding")
         self._tokenizer.no_padding()
         self._tokenizer.no_truncation()
@@ -111,11 +112,22 @@ class OnnxEmbedder:
             self._tokenizer.enable_truncation(window, stride=min(overlap, window // 4))
         self._prove(folder)
 
+    @cached_property
+    def _by_one(self) -> Any:
+        """The session for batches. A program that only searches needs none, and saves a copy of the weights."""
+        with suppress(Exception):  # the files may have been removed or replaced; the other session works, too
+            if self._threads > 1 and ModelExport.read(self._folder) == self._export:
+                return _session(self._folder, 1)
+        return self._by_all
+
     def _prove(self, folder: Path) -> None:
         """Raise Unusable unless some texts get the expected vectors."""
         texts, proof = list(self._export.proof), np.asarray(list(self._export.proof.values()))
         try:
-            found = np.asarray([self.embed(texts), [vector for text in texts for vector in self.embed([text])]])
+            together = run_steps(self._steps(texts, _LOT_TOKENS, with_tokens=False, session=self._by_all))
+            found = np.asarray(
+                [[one.vector for one in together], [vector for text in texts for vector in self.embed([text])]]
+            )
             apart = float(np.linalg.norm(found - proof, axis=2).max())
         except Exception as error:
             message = f"the export in {folder} cannot embed: {error}"
@@ -142,7 +154,7 @@ class OnnxEmbedder:
         """Encode texts, with a pause after each lot of this thread. Meanwhile, the others work on."""
         return self._steps(texts, _LOT_TOKENS // 2, with_tokens=self._has_tokens)
 
-    def _steps(self, texts: Sequence[str], lot: int, *, with_tokens: bool) -> Steps:
+    def _steps(self, texts: Sequence[str], lot: int, *, with_tokens: bool, session: Any = None) -> Steps:
         """Embed in lots of about `lot` tokens.
 
         1. Split each distinct text into the model's windows, usually one.
@@ -154,7 +166,8 @@ class OnnxEmbedder:
             return []
         tokens = self._tokenizer.encode_batch([self._export.prompt + text for text in distinct])
         windows = [window for encoding in tokens for window in (encoding, *encoding.overflowing)]
-        rows, states = yield from self._forward(windows, lot, with_tokens=with_tokens)
+        session = session or (self._by_all if len(windows) == 1 else self._by_one)
+        rows, states = yield from self._forward(windows, lot, with_tokens=with_tokens, session=session)
         encodings: dict[str, Encoding] = {}
         end = 0
         for text, encoding in zip(distinct, tokens, strict=True):
@@ -181,7 +194,7 @@ class OnnxEmbedder:
         return Tokens(ids, words, np.concatenate(vectors))
 
     def _forward(
-        self, windows: Sequence[Any], lot: int, *, with_tokens: bool
+        self, windows: Sequence[Any], lot: int, *, with_tokens: bool, session: Any
     ) -> Generator[None, None, tuple[Matrix, list[Matrix]]]:
         """Return the normalised vector of each window, and those of its tokens; pause after each lot of this thread.
 
@@ -195,7 +208,6 @@ class OnnxEmbedder:
         states: dict[int, Matrix] = {}
         most, most_tokens = self._even(len(windows), sum(lengths), lot)
         lots = deque(packed(order, [lengths[index] for index in order], most, most_tokens))
-        session = self._by_all if len(windows) == 1 else self._by_one
 
         def work() -> bool:
             """Process a lot, the longest first, so that the threads finish at about the same time."""

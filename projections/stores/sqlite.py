@@ -50,7 +50,8 @@ OFFSET ?3 - (SELECT count(*) FROM view_places WHERE {_OF_INDEX} AND score {{befo
 """Skips by the places alone; of the skipped rows it reads only those that tie with the first wanted one."""
 _DISTRUSTED = "distrusted"
 _MAX = (1 << 63) - 1
-_FEW = 16
+_FEW = 32
+"""Rows that are read on the caller's thread: enough for the last messages of a chat."""
 _FEW_NAMES = 200
 _T = TypeVar("_T")
 

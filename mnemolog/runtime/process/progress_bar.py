@@ -7,9 +7,6 @@ import time
 from types import TracebackType
 from typing import Self
 
-from rich.console import Console
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeRemainingColumn
-
 _EVERY = 5.0
 
 
@@ -18,6 +15,10 @@ class Bar:
 
     def __init__(self) -> None:
         """Check whether standard error is a terminal."""
+        # Here, because a program that only opens a folder imports this module, too.
+        from rich.console import Console
+        from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeRemainingColumn
+
         self._console = Console(stderr=True)
         columns = TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn()
         self._progress = Progress(*columns, console=self._console, transient=True)

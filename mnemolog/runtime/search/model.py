@@ -23,7 +23,7 @@ from mnemolog.runtime.process.setup import silence
 from mnemolog.runtime.settings.settings import Settings
 
 _log = logging.getLogger(__name__)
-_LOOK = 0.05
+_LOOK = 0.01
 _RETRY = 1.0
 _TOLD = f"{NOT_LOADED}; the server's log says why"
 """The message for clients. The reason is only logged, because it may name files of the server."""

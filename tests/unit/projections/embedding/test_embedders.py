@@ -368,3 +368,13 @@ def test_texts_that_nobody_waits_for_are_not_embedded(onnx: OnnxEmbedder, monkey
     steps.close()
     assert sum(ran) < 1_000
     assert len(onnx.embed(["tea"])) == 1
+
+
+def test_batches_are_embedded_after_the_models_files_have_gone(onnx, exported_models, tmp_path):
+    link = tmp_path / "model"
+    link.symlink_to(folder_for(DEFAULT_MODEL, exported_models))
+    loaded = OnnxEmbedder(link, threads=2)
+    loaded.embed(SENTENCES[:1])
+    assert "_by_one" not in vars(loaded)
+    link.unlink()
+    assert np.allclose(loaded.embed(SENTENCES), onnx.embed(SENTENCES), atol=1e-5)
