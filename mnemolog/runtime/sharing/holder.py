@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from http import HTTPStatus
 from typing import Self
 
@@ -64,7 +64,9 @@ class Dispatcher:
     async def __aenter__(self) -> Self:
         self._loop = asyncio.get_running_loop()
         try:
-            self._stack.enter_context(closing(Listener(self._folder.path, self._greeting, self.submit)))
+            listener = Listener(self._folder.path, self._greeting, self.submit)
+            # Somebody may be in the middle of deleting a removed folder, or have made a new one at its path.
+            self._stack.callback(lambda: listener.close(remove_files=not self._folder.is_removed()))
         except OSError as error:  # on a full disk, say, where reading and erasing must still work
             _log.warning("other programs cannot use %s while it is open here: %s", self._folder.path, error)
         return self

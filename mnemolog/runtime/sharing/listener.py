@@ -50,14 +50,14 @@ class Listener:
             self._socket.settimeout(0)
             self._wake, self._woken = (sockets.enter_context(close_in_forks(end)) for end in socket.socketpair())
             port = self._socket.getsockname()[1] if self._socket.family == socket.AF_INET else None
-            self._address = json.dumps({"port": port, "secret": self._secret.hex()}).encode()
+            address = json.dumps({"port": port, "secret": self._secret.hex()}).encode()
             (self._channel / ADDRESS).touch(mode=0o600)
-            (self._channel / ADDRESS).write_bytes(self._address)
+            (self._channel / ADDRESS).write_bytes(address)
             self._sockets = sockets.pop_all()
         self._thread = threading.Thread(target=self._accept, name="mnemolog-channel", daemon=True)
         self._thread.start()
 
-    def close(self) -> None:
+    def close(self, *, remove_files: bool = True) -> None:
         """Disconnect all guests. One that misses its reply repeats the call with the next holder."""
         self._wake.send(b".")
         self._thread.join()
@@ -66,9 +66,8 @@ class Listener:
             with suppress(OSError):
                 connection.socket.shutdown(socket.SHUT_RDWR)
             thread.join(HEARTBEAT)
-        with suppress(OSError):
-            if (self._channel / ADDRESS).read_bytes() == self._address:  # the path may lead to a new folder by now
-                shutil.rmtree(self._channel)
+        if remove_files:
+            shutil.rmtree(self._channel, ignore_errors=True)
 
     def _accept(self) -> None:
         with selectors.DefaultSelector() as selector:

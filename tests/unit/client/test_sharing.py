@@ -193,7 +193,7 @@ def test_a_removed_folder_takes_no_writes_and_can_be_started_afresh(folder):
     with Memory(folder) as old:
         old.add("old", user="ann")
         old.search("old", user="ann")
-        shutil.rmtree(folder)
+        shutil.rmtree(folder.rename(folder.with_name("trash")))  # in one step: the index may be adding files
         with pytest.raises(Unavailable, match="was removed"):
             old.add("lost", user="ann")
         with Memory(folder) as new:

@@ -114,7 +114,7 @@ def test_a_real_endpoint(tmp_path, monkeypatch):
     with Memory(tmp_path, model=f"api:{os.environ['TEST_EMBED_MODEL']}") as memory:
         memory.add_many([{"text": text} for text in texts], user="ann")
         until(lambda: not memory.search("anything", user="ann").missing)
-        for query, text in zip(["display settings", "her pet", texts[2]], texts, strict=True):
+        for query, text in zip(["display settings", "her pet", "1,2;3. 1,2;3."], texts, strict=True):
             assert memory.search(query, user="ann", mode="meaning")[0].text == text
 
 
