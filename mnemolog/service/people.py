@@ -18,7 +18,7 @@ from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.person_records import before_edge
 from mnemolog.service.context import Context
-from mnemolog.service.errors import ServiceError, missing, refused
+from mnemolog.service.errors import ServiceError, refused
 from mnemolog.service.holds import name_holders
 from mnemolog.service.people_models import (
     ErasureCounts,
@@ -63,7 +63,7 @@ class People(UseCases):
         ctx.principal.require_access(request.user, _NOUN)
         person = await self.ports.people.views.person(ctx.tenant, request.user)
         if not person.known:
-            raise missing(_NOUN)
+            raise _unknown_person([])
         self.ports.record_usage(ctx, "read", 1, invoker=request.user)
         return _make_person(person)
 
@@ -105,7 +105,7 @@ class People(UseCases):
         people, user = self.ports.people, request.user
         ctx.principal.require_access(user, _NOUN)
         if not user.strip() or len(user) > NAME_LIMIT:
-            raise missing(_NOUN)
+            raise _unknown_person([])
         # The name is part of the id: once it is erased, nothing could tell that a key is used for somebody else.
         ctx.command_id = command = None if ctx.idempotency_key is None else self.ports.bus.make_id(ctx, user)
         first = await people.finder.find_request(ctx.tenant, command) if command else None
@@ -127,7 +127,7 @@ class People(UseCases):
         """Protect a person's data from deletion."""
         people, user = self.ports.people, request.user
         if ctx.principal.user not in {None, user} or not await people.finder.find_person(ctx.tenant, user):
-            raise missing(_NOUN)
+            raise _unknown_person([])
         await people.holds.place(ctx, user, request.reason)
         person = _make_person(await people.views.person(ctx.tenant, user))
         return Held(**person.model_dump(include=None if ctx.principal.sees(user) else {"user", "hold"}))
@@ -176,10 +176,9 @@ class People(UseCases):
 
 
 def _unknown_person(similar: list[str]) -> ServiceError:
-    if not similar:
-        return missing(_NOUN)
     names = ", ".join(map(repr, similar[:_NAMED]))
-    return ServiceError(Reason.NOT_FOUND, f"{missing('person').detail}, but these users have similar names: {names}")
+    hint = f", but these users have similar names: {names}" if names else ""
+    return ServiceError(Reason.NOT_FOUND, f"nothing is kept of this person{hint}")
 
 
 def _make_person(person: KnownPerson) -> Person:

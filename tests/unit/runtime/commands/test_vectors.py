@@ -23,7 +23,7 @@ from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.search.index_thread import index_in
 from mnemolog.runtime.search.model import load_embedder
 from mnemolog.runtime.settings.settings import Settings
-from tests.unit.runtime.command_line import Run, bring, facts
+from tests.unit.runtime.command_line import Run, bring, cut_short, facts
 from tests.wishes import add_memory, delete_memory
 
 pytestmark = pytest.mark.unit
@@ -143,7 +143,7 @@ def test_guarantee_7_what_nobody_took_over_is_looked_into_and_can_be_dropped(
     key.write_text("11" * 32)
     assert run("vectors", "migrate", "--model", DEFAULT_MODEL).code == 0
     bring(data, delete_memory(ids[0]))
-    run("clients", "create", "--tenant", "acme")
+    cut_short(data)
     started(data, "hashing", exported_models)
     left = run("audit", "prove-erasure", ids[0], "--key", str(key))
     assert (left.code, json.loads(left.out)["left"]["vectors"]) == (1, 1)
@@ -154,6 +154,7 @@ def test_guarantee_7_what_nobody_took_over_is_looked_into_and_can_be_dropped(
         assert made.name in run("vectors", "migrate", "--model", DEFAULT_MODEL, "--drop").err
     assert made.name in run("vectors", "migrate", "--model", DEFAULT_MODEL, "--drop").out
     assert "there is no unused index" in run("vectors", "migrate", "--model", DEFAULT_MODEL, "--drop").out
+    run("retention", "status")  # its end overwrites the files
     gone = run("audit", "prove-erasure", ids[0], "--key", str(key))
     assert (gone.code, json.loads(gone.out)["left"]["vectors"], json.loads(gone.out)["unseen"]) == (0, 0, [])
     assert started(data, "hashing", exported_models)[1] == len(TEXTS) - 1
