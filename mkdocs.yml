@@ -26,28 +26,31 @@ markdown_extensions:
 nav:
   - mnemolog: index.md
   - Start:
-      - Memory for Python: client.md
-      - Agents of other frameworks: integrations.md
+      - A chat that remembers: tutorial.md
+      - Python client: client.md
+      - curl and TypeScript: http.md
+      - MCP and frameworks: integrations.md
       - SDKs of SAP and DataRobot: sdks.md
-      - The console: console.md
       - Examples: examples.md
-  - Write and keep:
-      - Publishing: publishing.md
+  - Guides:
+      - Recall: recall.md
+      - Learning and undo: learning.md
+      - Importing: importing.md
+      - Data folders: folders.md
       - Embedding models: models.md
-  - Operate:
+      - The console: console.md
+      - Retention and erasure: erasure.md
+      - Auditing: audit.md
+  - Kafka:
+      - Publishing: publishing.md
+      - Consuming: consuming.md
+      - Servers: servers.md
+      - Capacity and growth: growing.md
+  - Operating:
       - Deploying: deploying.md
       - Operations: operations.md
-      - Kafka, Redis, Qdrant, SQLite: servers.md
-      - Capacity and growth: growing.md
-      - Speed: speed.md
       - Backup: backup.md
-  - Forget:
-      - Retention and erasure: erasure.md
-      - Records of processing: processing.md
-  - Prove:
-      - Auditing: audit.md
-      - The format of proofs: audit-format.md
-      - Guarantees: guarantees.md
+      - Identity providers: identity.md
       - Security: security.md
   - Reference:
       - Configuration: configuration.md
@@ -56,8 +59,12 @@ nav:
       - Metrics: metrics.md
       - Schemas: schemas.md
       - Glossary: glossary.md
-  - Inside:
-      - How it works: flow.md
+      - Records of processing: processing.md
+      - The format of proofs: audit-format.md
+      - Speed: speed.md
+  - How it works:
+      - Design: flow.md
+      - Guarantees: guarantees.md
       - Decisions: adr/index.md
       - Contributing: contributing.md
       - Changes: changelog.md

@@ -126,7 +126,7 @@ def _routes() -> str:
         rows.append(f"| {one.method} | `{one.path}` | {one.summary} | {who} |")
     said = (
         "A running server describes them in full at `/docs`, and as OpenAPI at `/openapi.json`."
-        " The last column names the [rights](security.md#who-may-come-in) that a credential needs one of."
+        " The last column names the [rights](security.md#credentials-and-rights) that a credential needs one of."
     )
     return "\n".join(["# Routes\n", f"{said}\n", *head, *rows, ""])
 
