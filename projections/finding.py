@@ -91,7 +91,7 @@ class HybridSearch:
                 encoding is None or await self._fresh.holds(partition, scope, offset, encoding.vector, _MOMENT)
             ):
                 unchanged = await self._words.find_unchanged(partition, scope, question.text, question.where, past.time)
-        search = PastSearch(question, past.read, partial(self._vectors.search, scope))
+        search = PastSearch(question, past, partial(self._vectors.search, scope))
         return SearchAnswer(await search.run(encoding, unchanged))
 
     async def _wait_for_index(

@@ -90,6 +90,8 @@ class LogAudits:
         Raises NotAsked if it had too many memories.
         """
         then, rows, vectors = await self._read_memories(scope, as_of, told, embed=True)
+        time_then = _moment(as_of).time or 0
+        rows = [row for row in rows if is_current(row.fields, time_then)]
         hits = await asyncio.get_running_loop().run_in_executor(self._threads, self._rank, query, rows, vectors)
         found = [row.plain() | {"similarity": cosine} for cosine, row in hits[:top] if reaches(cosine, threshold)]
         return {"model": self._embedder.model, "value": found, "erased": _erased(then)}
@@ -135,7 +137,7 @@ class LogAudits:
 
         async def read(log: Facts) -> tuple[Then, list[PastRow], _VectorsByKey]:
             then = await self._replayed(log, question, moment, told)
-            memories = [row for row in then.rows if row.kind == "memory" and is_current(row.fields, moment.time or 0)]
+            memories = [row for row in then.rows if row.kind == "memory"]
             if len(memories) > _MOST:
                 message = (
                     f"this scope had {len(memories)} memories then; a search of the past takes {_MOST} at the most"

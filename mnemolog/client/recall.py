@@ -12,7 +12,7 @@ from mnemolog.client.errors import Invalid
 from mnemolog.client.models import Entry, Given, Json, Message, Page
 from mnemolog.client.requests import PAGE, ClientRequest, Name, make_request
 
-_QUERY_END = 50_000
+_QUERY_END = 5_000
 """Characters that the server reads at each end of a query."""
 
 

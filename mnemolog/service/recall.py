@@ -13,7 +13,6 @@ from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.times import DAY, from_text, to_text
 from mnemolog.projections.recall.context import Line, pack_context
 from mnemolog.projections.recall.query import keep_ends
-from mnemolog.projections.words.terms import LONGEST
 from mnemolog.service.context import Context
 from mnemolog.service.conversation_models import Message
 from mnemolog.service.errors import invalid_argument
@@ -29,7 +28,7 @@ from mnemolog.service.use_case import UseCases, use_case
 
 _LINE_TOKENS, _FEWEST, _MOST = 16, 10, 100
 """For a context, a candidate of each kind is read for every so many tokens of the budget, within these limits."""
-_LOGGED = 5_000
+_LONGEST_QUERY = 10_000
 _DEVIATIONS = 8
 """The scale on which a ranking's scores are mapped to 0..1."""
 
@@ -46,7 +45,7 @@ class Recall(UseCases):
         if since is not None and until is not None and since >= until:
             detail = "must not be after `until`"
             raise invalid_argument(detail, "since")
-        query = keep_ends(request.query, LONGEST)
+        query = keep_ends(request.query, _LONGEST_QUERY)
         question = MessageQuestion(query, request.limit, request.conversation, since, until, request.prefer_user)
         hits, missing = await self.ports.search.find_messages(scope, question)
         self._record(ctx, scope, query, len(hits))
@@ -57,7 +56,7 @@ class Recall(UseCases):
     async def context(self, ctx: Context, request: ContextRequest) -> TurnContext:
         """Return the memories and earlier messages that fit a query, as text for a prompt."""
         scope = Scope(ctx.tenant, request.agent, ctx.principal.require_user(request.user))
-        query = keep_ends(request.query, LONGEST)
+        query = keep_ends(request.query, _LONGEST_QUERY)
         question = MessageQuestion(
             query,
             limit=min(max(request.budget // _LINE_TOKENS, _FEWEST), _MOST),
@@ -89,7 +88,7 @@ class Recall(UseCases):
         )
 
     def _record(self, ctx: Context, scope: Scope, query: str, found: int) -> None:
-        self.ports.record_usage(ctx, "search", found, agent=scope.agent, invoker=scope.invoker, query=query[:_LOGGED])
+        self.ports.record_usage(ctx, "search", found, agent=scope.agent, invoker=scope.invoker, query=query)
 
 
 def _find_end(until: str) -> int:

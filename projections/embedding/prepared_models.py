@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from mnemolog.files import FileLock, fsync_path
 from mnemolog.projections.embedding import minilm, torch_export
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, find_builtin, revision_of, split
-from mnemolog.projections.embedding.onnx_model import TOKEN_GRAPH, ModelExport, OnnxEmbedder, Unusable
+from mnemolog.projections.embedding.onnx_model import GRAPH, TOKEN_GRAPH, ModelExport, OnnxEmbedder, Unusable
 from mnemolog.projections.embedding.torch_export import UnexportableError
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def load(model: str, models: Path) -> OnnxEmbedder:
     A commit of a model on the hub may also have been prepared under its name alone.
     """
     folder = folder_for(model, models)
-    if split(model)[0] == DEFAULT_MODEL and not (folder / TOKEN_GRAPH).exists():
+    if split(model)[0] == DEFAULT_MODEL and not (folder / TOKEN_GRAPH).exists() and not (folder / GRAPH).is_symlink():
         with suppress(Exception):  # a read-only folder works without it, and loading reports a damaged one
             minilm.write_token_graph(folder)
     try:

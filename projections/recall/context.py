@@ -69,26 +69,28 @@ def pack_context(query: str, memories: Sequence[Line], messages: Sequence[Line],
     used = 0
     for lines, share in ((memories, 0.5 if messages else 1), (messages, 1), (memories, 1)):
         for line in lines:
+            left = int(room * share) - used
             if line.id not in chosen and len(chosen) < GIVEN_LIMIT * share:
-                fitted = _fit(line, query, min(int(room * share) - used, longest))
+                # Finding a passage takes a millisecond, which a scrap of room is not worth.
+                fitted, size = _fit(line, query, min(left, longest), may_cut=left >= min(_LEAST_CUT, room // 3))
                 if fitted is not None:
                     chosen[line.id] = fitted
-                    used += fitted.size
+                    used += size
     ordered = sorted(chosen.values(), key=lambda line: (line.time, line.stored))
     text = _OPEN + "".join(line.render() for line in ordered) + _CLOSE if ordered else ""
     return Block(text, count_tokens(text, _RULE), ordered)
 
 
-def _fit(line: Line, query: str, room: int) -> Line | None:
-    """Return a line within `room` bytes, or None. Short texts are not cut: half a sentence may say the opposite."""
-    if len(line.text) <= room and line.size <= room:
-        return line
-    if room < _LEAST_PASSAGE or (len(line.text) <= _LEAST_CUT and line.size <= _LEAST_CUT // 2):
-        return None
+def _fit(line: Line, query: str, room: int, *, may_cut: bool) -> tuple[Line | None, int]:
+    """Return a line within `room` bytes and its size. Short texts are not cut: half a sentence may say the opposite."""
+    if len(line.text) <= room and (size := line.size) <= room:
+        return line, size
+    if not may_cut or len(line.text.encode()) <= _LEAST_CUT // 2:
+        return None, 0
     most = room - line._replace(text="").size - 1
     while most >= _LEAST_PASSAGE:
         fitted = line._replace(text=find_passage(line.text, query, most))
         if fitted.size <= room:
-            return fitted
+            return fitted, fitted.size
         most = most * room // fitted.size - 1  # escaping has made it longer
-    return None
+    return None, 0

@@ -148,7 +148,7 @@ class MessageIndex:
             vectors = await self._vectors.embed(self._partition, rows)
         async with self._lock:
             _set_vectors(table, places, vectors)
-        return True
+        return any(vectors)
 
     def make_keys(self, table: MessageTable, places: Sequence[int]) -> list[str]:
         """Return the keys of messages' rows."""

@@ -27,7 +27,7 @@ from mnemolog.projections.recall.message_table import MessageTable
 from mnemolog.projections.recall.message_vectors import MessageVectors
 from mnemolog.projections.views.erasures import erased_owners
 
-_MOST_BYTES = 256 << 20
+_MOST_BYTES = 512 << 20
 _FEW, _MOMENT = 64, 2.0
 """For up to so many messages without a vector, a search waits up to so many seconds."""
 

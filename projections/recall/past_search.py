@@ -11,7 +11,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from mnemolog.domain.ports.search import PastMemory, Ranked, ReadPast, SearchQuestion
+from mnemolog.domain.ports.queries import is_current
+from mnemolog.domain.ports.search import Past, PastMemory, Ranked, SearchQuestion
 from mnemolog.domain.ports.storage import VectorHit
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking, Nearest
@@ -24,8 +25,8 @@ from mnemolog.projections.words.scoring import Texts
 class PastSearch:
     """One search."""
 
-    def __init__(self, question: SearchQuestion, read: ReadPast, nearest_today: Nearest) -> None:
-        self._question, self._read, self._nearest_today = question, read, nearest_today
+    def __init__(self, question: SearchQuestion, past: Past, nearest_today: Nearest) -> None:
+        self._question, self._past, self._nearest_today = question, past, nearest_today
         self._today = WordMatches([], {}, np.zeros(0), Texts())
         self._kept = np.zeros(0, bool)
         self._replayed: dict[str, PastMemory] = {}
@@ -36,7 +37,7 @@ class PastSearch:
         if unchanged is not None:
             self._today, self._kept, changed = unchanged
         if changed is None or changed:
-            self._replayed = {one.memory["id"]: one for one in await self._read(changed, embed=query is not None)}
+            self._replayed = {one.memory["id"]: one for one in await self._past.read(changed, embed=query is not None)}
         matches = await asyncio.to_thread(self._match_words)
 
         async def get_matches() -> WordMatches:
@@ -86,5 +87,6 @@ class PastSearch:
         return []
 
     async def _read_hits(self, candidates: Sequence[Candidate]) -> list[Ranked]:
-        rows = {row["id"]: row for row, _ in await self._read({one.name.id for one in candidates}, embed=False)}
+        found = await self._past.read({one.name.id for one in candidates}, embed=False)
+        rows = {row["id"]: row for row, _ in found if is_current(row, self._past.time or 0)}
         return [Ranked(rows[one.name.id], one.score, one.similarity) for one in candidates if one.name.id in rows]

@@ -13,7 +13,7 @@ class Weights:
     bm25_k1: float = 1.2
     bm25_b: float = 0.75
     rarity_power: float = 1.5
-    stop_word: float = 0.02
+    stop_word: float = 0.2
     """What a stop word of the query counts, compared with another word that is as rare."""
     memory_meaning: float = 0.5
     message_meaning: float = 0.6

@@ -75,7 +75,7 @@ class ReadPast(Protocol):
     """Reads an owner's memories from the log."""
 
     async def __call__(self, ids: Collection[str] | None, *, embed: bool) -> Sequence[PastMemory]:
-        """Return those of these memories, or of all, that were current then; with `embed`, also their vectors."""
+        """Return those of these memories, or of all, that existed then; with `embed`, also their vectors."""
         ...
 
 

@@ -144,3 +144,15 @@ def test_what_a_model_retires_can_be_restored(tmp_path):
             assert (await memory.restore(entry.id)).text == "Tea."
 
     asyncio.run(run())
+
+
+def test_conversations_are_searched_for_the_connected_person_only(tmp_path):
+    async def search():
+        async with AsyncMemory(tmp_path, model="hashing") as memory:
+            for user in ("ann", "bob"):
+                await memory.conversation("chat", user=user).add("user", f"tea for {user}")
+            async with Client(tools.server(lambda _: tools.Connection(memory, "ann", "assistant"))) as client:
+                return await client.call_tool("search_messages", {"query": "tea", "since": None, "conversation": ""})
+
+    (hit,) = asyncio.run(search()).structured_content["messages"]
+    assert (hit["text"], hit["conversation"]) == ("tea for ann", "chat")

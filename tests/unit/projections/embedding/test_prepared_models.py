@@ -18,9 +18,10 @@ import pytest
 from mnemolog.domain.ports.storage import Embedder, Point, Scope
 from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.embedding import minilm, model_hub, prepared_models, torch_export
+from mnemolog.projections.embedding.encoding import encode
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, folder_of
 from mnemolog.projections.embedding.onnx_model import GRAPH, MANIFEST, TOKEN_GRAPH, TOKENIZER, OnnxEmbedder, Unusable
-from mnemolog.projections.embedding.prepared_models import folder_for, prepare, refusal
+from mnemolog.projections.embedding.prepared_models import folder_for, load, prepare, refusal
 from mnemolog.projections.embedding.torch_export import UnexportableError, samples
 from mnemolog.projections.embedding.torch_model import SentenceTransformerEmbedder
 
@@ -239,3 +240,13 @@ def test_of_two_processes_one_prepares_and_both_have_it(tmp_path: Path) -> None:
     assert [process.returncode for process in both] == [0, 0]
     assert said == {"all-MiniLM-L6-v2@0.1.0"}
     assert (tmp_path / "mark").read_text() == "made\n"
+
+
+def test_a_model_that_an_earlier_version_prepared_gets_token_vectors(copy):
+    (copy / TOKEN_GRAPH).unlink()
+    own(copy / GRAPH)
+    own(copy / f"{GRAPH}.data")
+    (_, query), (_, text) = encode(load(DEFAULT_MODEL, copy.parent), ["my dog", "Zbigniew walks a puppy in the rain"])
+    assert query.words == ["my", "dog"]
+    assert text.words[:2] == ["Zbigniew", "Zbigniew"]
+    assert text.words[(text.vectors @ query.vectors[1]).argmax()] == "puppy"

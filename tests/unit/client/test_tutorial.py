@@ -1,0 +1,58 @@
+"""`docs/tutorial.md`: its programs run as printed, with OpenAI's client and a scripted server."""
+
+import io
+import json
+import re
+import sqlite3
+import threading
+from contextlib import closing
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.unit
+PAGE = (Path(__file__).parents[3] / "docs" / "tutorial.md").read_text("utf-8")
+DAY = re.compile(r"\d{4}-\d\d-\d\d")
+
+
+@pytest.fixture
+def prompts(monkeypatch):
+    """Serve chat completions, and return the system prompts that arrive."""
+    seen, replies = [], iter(["What a lovely name!", "Mia."])
+
+    class Model(BaseHTTPRequestHandler):
+        def do_POST(self):
+            seen.append(json.loads(self.rfile.read(int(self.headers["content-length"])))["messages"][0]["content"])
+            self.send_response(200)
+            self.send_header("content-type", "application/json")
+            self.end_headers()
+            self.wfile.write(json.dumps({"choices": [{"message": {"content": next(replies)}}]}).encode())
+
+    with HTTPServer(("127.0.0.1", 0), Model) as server:
+        threading.Thread(target=server.serve_forever).start()
+        monkeypatch.setenv("OPENAI_BASE_URL", f"http://127.0.0.1:{server.server_port}/v1")
+        yield seen
+        server.shutdown()
+
+
+def test_the_chat_remembers_and_forgetting_leaves_no_vector(prompts, tmp_path, monkeypatch, capsys):
+    pytest.importorskip("openai")
+    monkeypatch.chdir(tmp_path)
+    for name, value in {"MNEMOLOG_MODEL": "hashing", "MODEL": "any", "OPENAI_API_KEY": "unused"}.items():
+        monkeypatch.setenv(name, value)
+    chat, forget = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+    for typed in re.findall(r'echo "(.*)" \|', PAGE):
+        monkeypatch.setattr("sys.stdin", io.StringIO(typed))
+        exec(chat, {})  # noqa: S102 -- the page's own
+    (shown,) = re.findall(r"```text\n(.*?)\n```", PAGE, re.DOTALL)
+    assert DAY.sub("", shown) in DAY.sub("", prompts[1])
+
+    with closing(sqlite3.connect(next(tmp_path.glob("memory/*.db")))) as database:
+        vectors = [value for (value,) in database.execute("SELECT value FROM view_attachments WHERE name = 'vector'")]
+    assert vectors
+    exec(forget, {})  # noqa: S102
+    assert capsys.readouterr().out.splitlines() == ["What a lovely name!", "Mia.", "['Mia.']"]
+    for file in filter(Path.is_file, tmp_path.rglob("*")):
+        stored = file.read_bytes()
+        assert not any(secret in stored for secret in (b"called Mia", *vectors)), file
