@@ -63,7 +63,6 @@ def build_services(backend: Backend) -> Services:
         ready=backend.ready,
         clock=now,
         entropy=secrets.token_bytes,
-        learner=learner,
         recorder=backend.recorder,
         people=ErasablePeople(bus, store, partitions),
         command_ends=deployment.command_ends,
@@ -71,7 +70,7 @@ def build_services(backend: Backend) -> Services:
         search_texts=settings.runtime != "kafka" or settings.usage == "queries" or isinstance(backend.search, NoIndex),
         open_usage=deployment.usage,
     )
-    return Services(ports)
+    return Services(ports, learner)
 
 
 @asynccontextmanager

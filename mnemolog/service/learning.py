@@ -7,10 +7,12 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.service.context import Context
 from mnemolog.service.conversation_models import Message
 from mnemolog.service.errors import ServiceError, missing
+from mnemolog.service.learner import Learner
 from mnemolog.service.learning_models import Learned, LearnRequest, Origin
 from mnemolog.service.memory_models import Entry, EntryId
 from mnemolog.service.ownership import normalize_id
 from mnemolog.service.paging import parse_cursor
+from mnemolog.service.ports import Ports
 from mnemolog.service.use_case import UseCases, use_case
 
 _NOUN = "memory"
@@ -21,16 +23,20 @@ _NO_MODEL = (
 
 
 class Learning(UseCases):
-    """The use cases of learned memories."""
+    """The use cases of learned memories. There is a `learner` only if a language model is set."""
+
+    def __init__(self, ports: Ports, learner: Learner | None) -> None:
+        super().__init__(ports)
+        self.learner = learner
 
     @use_case()
     async def learn(self, ctx: Context, request: LearnRequest) -> Learned:
         """Have the language model read the next unread piece of a conversation."""
         talk = Conversation(agent=request.agent, invoker=ctx.principal.require_user(request.user), group=request.name)
-        if self.ports.learner is None:
+        if self.learner is None:
             raise ServiceError(Reason.INVALID, _NO_MODEL)
         after = parse_cursor(request.after)
-        return await self.ports.learner.learn_piece(ctx, talk, lambda row: request.failed or "piece" not in row, after)
+        return await self.learner.learn_piece(ctx, talk, lambda row: request.failed or "piece" not in row, after)
 
     @use_case()
     async def origin(self, ctx: Context, request: EntryId) -> Origin:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from mnemolog.domain.ports.audit import Audits
 from mnemolog.domain.ports.queries import Queries
@@ -18,9 +18,6 @@ from mnemolog.service.context import Context
 from mnemolog.service.edge import CommandEnds
 from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.service.read_counter import Recorder
-
-if TYPE_CHECKING:
-    from mnemolog.service.learner import Learner
 
 Readiness = Callable[[], Awaitable[Mapping[str, str]]]
 """Returns a reason for each part that does not work yet; empty if all do."""
@@ -39,7 +36,6 @@ class Ports:
     ready: Readiness
     clock: Callable[[], int]
     entropy: Callable[[int], bytes]
-    learner: Learner | None = None
     recorder: Recorder | None = None
     people: ErasablePeople
     command_ends: CommandEnds

@@ -14,6 +14,7 @@ from mnemolog.service.context import Context
 from mnemolog.service.conversations import Conversations
 from mnemolog.service.erasure import Erasures
 from mnemolog.service.errors import ServiceError
+from mnemolog.service.learner import Learner
 from mnemolog.service.learning import Learning
 from mnemolog.service.memories import Memories
 from mnemolog.service.models import parse_request
@@ -36,11 +37,11 @@ class Services:
     people: People
     erasures: Erasures
 
-    def __init__(self, ports: Ports) -> None:
+    def __init__(self, ports: Ports, learner: Learner | None = None) -> None:
         self.ports = ports
         self.memories = Memories(ports)
         self.conversations = Conversations(ports)
-        self.learning = Learning(ports)
+        self.learning = Learning(ports, learner)
         self.undo = Undos(ports)
         self.recall = Recall(ports)
         self.answers = Answers(ports)
