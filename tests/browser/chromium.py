@@ -191,7 +191,8 @@ class Tab:
     def click(self, text: str, kind: str = "a, button, summary, [role=row], [role=option], li") -> None:
         """Click the smallest thing of a kind with this text, by its place on the screen."""
         found = f"[...document.querySelectorAll({json.dumps(kind)})]"
-        fits = f"one.checkVisibility() && !one.disabled && one.innerText.includes({json.dumps(text)})"
+        usable = "one.checkVisibility() && !one.disabled && !one.closest('[inert]')"
+        fits = f"{usable} && one.innerText.includes({json.dumps(text)})"
         shortest = "sort((a, b) => a.innerText.length - b.innerText.length)[0]"
         self.press_on(f"{found}.filter((one) => {fits}).{shortest}")
 

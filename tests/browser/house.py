@@ -74,7 +74,8 @@ class House:
         try:
             yield
         finally:
-            os.kill(self.server.pid, signal.SIGCONT)
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(self.server.pid, signal.SIGCONT)
 
     @contextlib.contextmanager
     def full(self) -> Iterator[None]:
@@ -101,9 +102,10 @@ class House:
         """Return a link that opens the console once."""
         return Links(self.server.data).link(self.server.url, TENANT)
 
-    def token(self, *roles: str) -> str:
+    def token(self, *roles: str, **options: str) -> str:
         """Make a token."""
         named = [part for role in roles for part in ("--role", role)]
+        named += [f"--{name}={value}" for name, value in options.items()]
         return str(self._operate("tokens", "create", *named)["token"])
 
     def _operate(self, *arguments: str) -> Any:
@@ -142,11 +144,12 @@ def ann(house: House) -> None:
     house.set(tuesday + timedelta(minutes=1))
     talk = "/conversations/where is my parcel/messages"
     wrote(bot, "POST", talk, **about, messages=[{"role": "user", "text": "Where is my parcel?"}])
-    asked = {"query": "Where does Ann live?", "limit": 5}
-    wrote(bot, "POST", "/memories/search", **about, **asked)
+    asked = {"query": "Where does Ann live?", "limit": 2}
+    hits = wrote(bot, "POST", "/memories/search", **about, **asked)["items"]
+    given = [{"id": hit["id"], "version": hit["version"]} for hit in hits]
     house.set(tuesday + timedelta(minutes=2))
     said = "It is on its way to your address in Berlin, and will be there on Thursday."
-    wrote(bot, "POST", talk, **about, messages=[{"role": "assistant", "text": said}])
+    wrote(bot, "POST", talk, **about, messages=[{"role": "assistant", "text": said, "given": given}])
     house.set(tuesday + timedelta(days=1, hours=-4))
     sync = house.agent("crm-sync")
     wrote(sync, "PATCH", f"/memories/{home}", text="Ann lives in Hamburg, Altona.")

@@ -74,7 +74,7 @@ def test_a_link_opens_the_console_once(browser: Chromium, house: House) -> None:
     for used in (link, old):
         tab.go("about:blank")
         tab.go(used)
-        tab.see("The link does not open this")
+        tab.see("This link does not work")
         assert "Hamburg" not in tab.text()
 
 
@@ -120,7 +120,7 @@ def test_what_was_known_of_ann_on_tuesday_and_who_changed_it(tab: Tab, house: Ho
     tab.until("document.querySelector('input[type=range]')")
     tab.key("[")
     tab.see("Ann lives in Berlin, Prenzlauer Berg.")
-    tab.see("One has changed since")
+    tab.see("Changed since: 1")
     tab.see("crm-sync")
     heard = "document.querySelector('input[type=range]').getAttribute('aria-valuetext')"
     assert tab.eval(heard).startswith("Wed")

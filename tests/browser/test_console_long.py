@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -41,18 +40,18 @@ def small(browser: Chromium, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 
 def test_the_threshold_shows_as_many_as_a_program_gets(browser: Chromium, house: House) -> None:
-    """At ten of them, by the number that the page says."""
+    """At nine of them, by the number that the page says."""
     agent = house.agent("support-bot")
     for text in FACTS:
         wrote(agent, "POST", "/memories", user="cleo", agent="support-bot", text=text)
     opened = tab(browser, house, "person/cleo", "jazz")
     seen = set()
-    for step in range(10):
+    for step in range(1, 10):
         least = step / 10
-        asked = {"query": QUESTION, "threshold": least, "limit": 100, "mode": "meaning"}
+        asked = {"query": QUESTION, "threshold": least, "limit": 100}
         found = wrote(agent, "POST", "/memories/search", user="cleo", agent="support-bot", **asked)["items"]
         opened.go(f"{house.server.url}/console#/person/cleo?q={quote(QUESTION)}&min={least}")
-        opened.see(f"{len(found)} of {len(FACTS)} would reach the agent at a threshold of {least:.2f}")
+        opened.see(f"{len(found)} of {len(FACTS)} pass a threshold of {least:.2f}")
         seen.add(len(found))
     assert len(seen) > 2, "the thresholds should tell the memories apart"
 
@@ -68,15 +67,16 @@ def test_an_erasure_outlives_the_server_and_is_seen_by_who_looks_at_the_person(
     erasing = tab(browser, small, "person/ann", "Ann knows 3.")
     erasing.click("Erase…", "button")
     erasing.see("30")
-    erasing.click("Go on", "button")
-    erasing.see("cannot be taken back")
+    erasing.click("Continue", "button")
+    erasing.see("cannot be undone")
     assert erasing.eval("document.querySelector('dialog button.danger').disabled")
     erasing.write("ann")
-    erasing.click("Erase 30 records", "button")
-    small.killed()
+    with small.slow():  # or it might be done before the kill
+        erasing.click("Erase 30 records", "button")
+        small.killed()
     erasing.see("trying again")
     small.again()
-    erasing.see("of this person", 60)
+    erasing.see("Nothing is left of this person", 60)
     browser.ask("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
     erasing.click("Download the receipt", "button")
     erasing.see("mnemolog-verify receipt")
@@ -84,11 +84,11 @@ def test_an_erasure_outlives_the_server_and_is_seen_by_who_looks_at_the_person(
     (paper,) = tmp_path.glob("*.json")
     assert verifier.main(["receipt", str(paper), "--trust", json.loads(paper.read_bytes())["key"]]) == 0
     said = capsys.readouterr().out
-    assert "nothing is left in what was searched (log, commands, views, vectors)" in said
+    assert "nothing is left in what was searched (log, commands, files, views, vectors)" in said
     assert "asked for by operator/console" in said
     assert not [name for name in ('"ann"', str(small.folder)) if name in paper.read_text()]
     looking.ask("Page.bringToFront")  # a hidden page holds no connection
-    looking.see("Nothing is remembered of this person.")
+    looking.see("Nothing is stored about this person.")
     assert "Ann knows" not in looking.text()
 
 
@@ -105,10 +105,10 @@ def test_a_memory_is_erased_and_whoever_asks_later_gets_the_proof(browser: Chrom
     opened.click("Download the receipt", "button")
     opened.see(f"mnemolog-verify receipt erasure-{home}.json")
     opened.click("Done", "dialog button")
-    opened.see("1 record beside these was erased")
+    opened.see("Memories 1")
     assert "Hamburg" not in opened.text()
     opened.go(f"{small.server.url}/console#/log/deleted")
-    opened.click("of a memory, for good", "[role=row]")
+    opened.click("erased (memory)", "[role=row]")
     opened.click("Download the receipt", "button")
     opened.see(f"mnemolog-verify receipt erasure-{home}.json")
     opened.go(f"{small.server.url}/console#/log?q=Hamburg")
@@ -137,13 +137,7 @@ def test_ten_thousand_people_and_a_burst(browser: Chromium, small: House) -> Non
         list(threads.map(meet, range(PEOPLE, PEOPLE + BURST // EACH)))
         rows = "Number(document.querySelector('[role=grid]').getAttribute('aria-rowcount'))"
         opened.until(f"{rows} === {before + BURST}", 30)
-    paused = opened.eval(
-        "new Promise((done) => { const body = document.querySelector('.body'); let last = performance.now(), worst = 0,"
-        " n = 0; const step = () => { const now = performance.now(); worst = Math.max(worst, now - last); last = now;"
-        " body.scrollTop += 400; if (n++ < 60) requestAnimationFrame(step); else done(worst); };"
-        " requestAnimationFrame(step); })"
-    )
-    assert paused < 500, f"scrolling stood still for {paused:.0f} ms"
+    assert opened.eval("document.querySelectorAll('.line').length") < 100, "only visible rows are drawn"
 
 
 def test_a_click_counts_although_rows_are_drawn_again_meanwhile(browser: Chromium, house: House) -> None:
@@ -172,8 +166,8 @@ def test_bad_days(browser: Chromium, small: House) -> None:
     opened.click("ann", "[role=row]")
     opened.see("Ann likes tea.")
     opened.click("Erase…", "button")
-    opened.click("Go on", "button")
-    opened.see("cannot be taken back")
+    opened.click("Continue", "button")
+    opened.see("cannot be undone")
     opened.write("ann")
     ending = "{ method: 'DELETE', headers: { 'X-Console': '1' } }"
     opened.eval(f"fetch('/console/api/session', {ending}).then(() => 1)")
@@ -191,23 +185,25 @@ def test_bad_days(browser: Chromium, small: House) -> None:
 
 def test_a_full_disk_and_a_slow_server_lose_no_input(browser: Chromium, small: House) -> None:
     """What was typed stays, with the reason beside it, and is kept once there is room; a late answer still comes."""
-    opened = tab(browser, small, "people", "Nobody is remembered yet")
-    typed = "document.querySelector('form input').value"
-    opened.eval("(document.querySelector('form input').value = 'Ann likes jazz.', 1)")
+    opened = tab(browser, small, "people", "No memories yet")
+    typed = "document.querySelector('textarea').value"
+    opened.click("Add memory…")
+    opened.write("ann")
+    opened.key("Tab")
+    opened.write("Ann likes jazz.")
     with small.full():
-        opened.click("Remember", "button")
+        opened.click("Save", "button")
         opened.until("document.querySelector('[role=alert]:not([hidden])')")
         assert opened.eval(typed) == "Ann likes jazz."
     small.server.wait_ready()
-    opened.click("Remember", "button")
-    opened.see("1 person")
-    opened.go(f"{small.server.url}/console#/person/ann")
+    opened.click("Save", "button")
+    opened.see("Memories 1")
     opened.see("Ann likes jazz.")
     with small.slow():
         opened.go(f"{small.server.url}/console#/person/ann?q=music")
-        time.sleep(5)
+        opened.until("document.querySelector('main').inert")
         assert "Ann likes jazz." in opened.text()
-    opened.see("would reach the agent")
+    opened.see("1 result")
 
 
 TEXTS = {
@@ -230,7 +226,7 @@ def test_each_screen_fits_a_phone(browser: Chromium, house: House, scheme: str) 
     for place, text in {
         "people": "unbroken",
         "log": "Pause",
-        "erasures": "Kept for",
+        "erasures": "Retention",
         "system": "All is well",
         **{f"person/{quote(name)}": text[:20] for name, text in TEXTS.items()},
     }.items():

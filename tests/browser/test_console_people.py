@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import itertools
 import json
+import sqlite3
 from collections.abc import Iterator
-from datetime import UTC, date, datetime, timedelta
+from contextlib import closing
+from datetime import UTC, date, datetime
 from urllib.parse import quote
 
 import httpx
@@ -52,11 +54,11 @@ def test_a_name_is_found_and_confirmed_as_it_is_typed(tab: Tab, office: House) -
         tab.go(f"{office.server.url}/console#/person/{quote(name, safe='')}")
         tab.until(f"document.querySelector('h1').innerText === {json.dumps(shown)}")
         tab.click("Erase…")
-        tab.click("Go on")
-        tab.until("document.getElementById('sure')")
+        tab.click("Continue")
+        tab.until("document.getElementById('confirm')")
         tab.write("Jos")
         assert tab.eval("document.querySelector('dialog .danger').disabled")
-        tab.eval("document.getElementById('sure').select()")
+        tab.eval("document.getElementById('confirm').select()")
         tab.write(keys)
         tab.until("!document.querySelector('dialog .danger').disabled")
         tab.click("Cancel")
@@ -72,7 +74,7 @@ def test_who_exported_a_person_is_told_beside_who_read_one_agent(tab: Tab, offic
         ".then((text) => text.includes('curious'))"
     )
     tab.go(f"{office.server.url}/console#/person/ann/planner/reads")
-    tab.see("curious read everything about this person")
+    tab.see("curious: 1 read across all agents")
 
 
 def test_sessions_of_a_person_without_single_memories_can_be_opened(tab: Tab, office: House) -> None:
@@ -92,12 +94,8 @@ def test_the_days_of_the_slider_are_right_after_clocks_were_changed(tab: Tab, of
     tab.go(f"{office.server.url}/console#/person/ann")
     tab.until("document.querySelector('.track .day')")
     told = tab.eval("[...document.querySelectorAll('.track .day')].map((one) => one.innerText)")
-    days, after = [], date.today() + timedelta(days=1)  # noqa: DTZ011 -- only orders the marks
-    for text in reversed(told):
-        number, month = text.split(" ")
-        year = after.year if (_MONTHS.index(month[:3]) + 1, int(number)) < (after.month, after.day) else after.year - 1
-        after = date(year, _MONTHS.index(month[:3]) + 1, int(number))
-        days.append(after)
+    parts = [f"{text} {datetime.now(UTC).year}".split()[:3] for text in told]
+    days = [date(int(year), _MONTHS.index(month[:3]) + 1, int(day)) for day, month, year in parts]
     assert len({(late - early).days for late, early in itertools.pairwise(days)}) == 1, told
 
 
@@ -112,14 +110,43 @@ def test_an_erasure_that_waits_for_a_hold_on_somebody_else_says_so(tab: Tab, off
     said = {"body": {"content": "Gus was here"}, "emitter": {"type": "agent", "id": "gus"}, "type": "message"}
     wrote(agent, "POST", f"/api/v2/memory/{space}/sessions/{session}/events/", **said)
     wrote(person, "PUT", "/people/bob/hold", reason="case 7")
+    wrote(agent, "POST", "/memories", user="memories.gus", text="Likes jazz.")
+    tab.go(f"{office.server.url}/console#/person/bob")
+    tab.click("Erase…")
+    tab.see("This person is under a legal hold")
+    assert tab.eval("document.querySelector('dialog .main').disabled")
     tab.go(f"{office.server.url}/console#/person/gus")
     tab.see("Gus likes tea.")
     tab.click("Erase…")
-    tab.click("Go on")
-    tab.until("document.activeElement.id === 'sure'")
+    tab.see("Under a legal hold: bob")
+    tab.see("similar names are not included: memories.gus")
+    tab.click("Continue")
+    tab.until("document.activeElement.id === 'confirm'")
     tab.write("gus")
     tab.key("Enter")
-    tab.see("stays until that hold is released")
+    tab.see("Not erased yet")
+    tab.see("message in another")
     assert person.delete("/people/bob/hold").is_success
     tab.see("Nothing is left of this person", 90)
     person.close()
+
+
+def test_an_erasure_says_what_remains_and_until_when(browser, tmp_path):
+    with House(tmp_path) as house, closing(sqlite3.connect(house.server.data / "mnemolog.db")) as reader:
+        wrote(house.agent("planner"), "POST", "/memories", user="ann", text="Likes tea.")
+        tab = browser.tab(house.link())
+        tab.click("ann", "[role=row]")
+        tab.click("Erase…")
+        tab.click("Continue")
+        tab.write("ann")
+        reader.execute("BEGIN")  # while it reads, the file cannot be overwritten
+        reader.execute("SELECT count(*) FROM commands").fetchall()
+        tab.key("Enter")
+        tab.see("What remains")
+        tab.until(r"/files: \d+, until \w+/.test(document.body.innerText)")
+        assert "Nothing is left" not in tab.text()
+        reader.rollback()
+        tab.click("Close")
+        tab.click("Erasures")
+        tab.click("Details")
+        tab.see("Overwritten in the files")

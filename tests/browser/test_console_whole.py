@@ -34,7 +34,7 @@ def test_an_edited_memory_is_refused_and_told(browser: Chromium, tmp_path_factor
         tab = browser.tab(house.link())
         tab.see("Sign out")
         tab.go(f"{house.server.url}/console#/system")
-        tab.see("Data was edited behind the server")
+        tab.see("Data was edited outside the server")
         house.killed()
         house.again()
         assert "Berlin" in house.agent("support-bot").get("/memories", params={"user": "ann"}).text

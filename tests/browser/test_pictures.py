@@ -19,32 +19,28 @@ from tests.browser.chromium import Chromium, Tab
 from tests.browser.house import House, ann, last_tuesday
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
-_USAGE = "/console/api/audit/usage?agentID=support-bot&invokerID=ann"
-_OWN = "{ headers: { 'X-Console': '1' } }"
-_ASKED = f"fetch('{_USAGE}', {_OWN}).then((answer) => answer.text()).then((text) => text.includes('live?'))"
 _MOST = 120_000
 """Bytes of a picture."""
 
 
 def _why(tab: Tab) -> None:
-    """An answer, and what the agent remembered then."""
+    """An answer, and what it was given."""
     tab.click("Why did it say that?", "button")
-    tab.see("Gives")
-    tab.see("Where does Ann live?")
+    tab.see("Recorded.")
     tab.see("Ann lives in Berlin")
 
 
 def _erase(tab: Tab) -> None:
     """What goes with a person."""
     tab.click("Erase…", "button")
-    tab.see("What stays")
+    tab.see("Not covered")
 
 
 _TALK = f"talk/ann/support-bot/{quote('where is my parcel')}"
 _THEN = quote(f"{last_tuesday():%Y-%m-%dT%H:%M}:30Z")
 PICTURES: dict[str, tuple[str, str, Callable[[Tab], None] | None]] = {
     "why": (_TALK, "It is on its way", _why),
-    "past": (f"person/ann?at={_THEN}", "One has changed since", None),
+    "past": (f"person/ann?at={_THEN}", "Changed since: 1", None),
     "erase": ("person/ann", "Altona", _erase),
 }
 
@@ -57,7 +53,6 @@ def test_the_pictures_of_the_documentation(browser: Chromium, tmp_path_factory: 
         tab = browser.tab(house.link(), width=1200, height=560)
         tab.ask("Emulation.setTimezoneOverride", timezoneId="UTC")
         tab.see("bob")
-        tab.until(_ASKED)  # usage records are written some seconds later
         for name, (place, text, act) in PICTURES.items():
             tab.go(f"{house.server.url}/console#/system")
             tab.see("All is well")  # nothing of the last picture is left

@@ -81,7 +81,7 @@ def test_somebody_without_a_role_or_a_memory_learns_why(
     tab = browser.tab(f"{guarded.server.url}/console")
     tab.click("Sign in at localhost")
     tab.click("Ann", "a")
-    tab.see("Nothing is remembered of 7f3c-zoe")
+    tab.see("Nothing is stored about 7f3c-zoe")
     assert "7f3c-zoe" in tab.eval("document.getElementById('foot').innerText")
     tab.click("Log", "a")
     tab.see("with the role mnemolog.auditor")

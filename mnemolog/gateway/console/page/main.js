@@ -1,68 +1,143 @@
 /* The start of the console: sign in, show the requested screen, or explain why it cannot be shown. */
 
-import { Refused, ask } from "./frame/api.js";
-import { door, enter, leave, once, returned } from "./frame/door.js";
-import { $, h, words } from "./frame/dom.js";
-import { erasures } from "./log/erasures.js";
-import { frame, here, offers, pane, read, session } from "./frame/frame.js";
-import { log } from "./log/log.js";
-import { people } from "./people/people.js";
-import { person } from "./people/person.js";
-import { session as events } from "./people/session.js";
-import { system } from "./log/system.js";
-import { talk } from "./people/talk.js";
+import { showConversation } from "./conversations/conversation.js";
+import { showSession } from "./conversations/session.js";
+import { ApiError, request } from "./frame/api.js";
+import { $, h, userText } from "./frame/dom.js";
+import { hasRight, hooks, readRoute, route, session, showNavigation, showPane } from "./frame/frame.js";
+import { goToIssuer, showSignIn, signIn, takeIssuerResponse, takeLinkCode } from "./frame/sign-in.js";
+import { showErasures } from "./log/erasures.js";
+import { showLog } from "./log/log.js";
+import { showSystem } from "./log/system.js";
+import { showPeople } from "./people/people.js";
+import { showPerson } from "./people/person.js";
 
-const SCREENS = { people, person, talk, session: events, log, erasures, system }, LOOK = 5 * 60_000;
-let looked = 0;
+const SCREENS = {
+    people: showPeople,
+    person: showPerson,
+    talk: showConversation,
+    session: showSession,
+    log: showLog,
+    erasures: showErasures,
+    system: showSystem,
+  },
+  SESSION_CHECK = 5 * 60_000;
+let sessionChecked = 0;
 
-async function show() {
-  read(); offers.step = null;
-  for (const leave of offers.leave.splice(0)) leave();
-  const [name, ...rest] = here.path;
+async function showScreen() {
+  readRoute();
+  hooks.step = null;
+  for (const leave of hooks.leave.splice(0)) leave();
+  const [name, ...rest] = route.path;
   try {
-    if (Date.now() - looked > LOOK) { Object.assign(session, { open: false }, await ask("session")); looked = Date.now(); }
-    pane(null); frame(); leaving();
-    await (SCREENS[name] ?? people)(...rest);
+    if (Date.now() - sessionChecked > SESSION_CHECK) {
+      Object.assign(session, { open: false }, await request("session"));
+      sessionChecked = Date.now();
+    }
+    if (!hasRight("auditor")) route.at = null;
+    showPane(null);
+    showNavigation();
+    freezeScreen();
+    await (SCREENS[name] ?? showPeople)(...rest);
     const title = $("main").querySelector("h1")?.textContent;
     if (document.activeElement === document.body) $("main").focus({ preventScroll: true }); // what was chosen is no longer there
     document.title = title ? `${title} · mnemolog` : "mnemolog";
   } catch (error) {
-    if (!(error instanceof Refused)) throw error;
-    if (error.status === 401) { await ended(); return; }
-    $("main").prepend(h("div.note.bad.away", { role: "alert" }, h("span", words(error.message)), " ", h("button.little", { onclick: show }, "Try again")));
+    if (!(error instanceof ApiError)) throw error;
+    if (error.status === 401) {
+      await renewSession();
+      return;
+    }
+    $("main").prepend(
+      h(
+        "div.note.bad.away",
+        { role: "alert" },
+        h("span", userText(error.message)),
+        " ",
+        h("button.little", { onclick: showScreen }, "Try again"),
+      ),
+    );
   }
 }
+
 /* While the last screen is still visible, it ignores clicks, because they would affect the next one. */
-function leaving() {
-  const main = $("main"), there = new MutationObserver(() => { main.inert = false; there.disconnect(); });
+function freezeScreen() {
+  const main = $("main"),
+    observer = new MutationObserver(() => {
+      main.inert = false;
+      observer.disconnect();
+    });
   main.inert = main.childElementCount > 0;
-  there.observe(main, { childList: true });
+  observer.observe(main, { childList: true });
 }
+
 /** Sign in again after a session has ended: at the identity provider if it was begun there, which usually asks nothing. */
-async function ended() {
+async function renewSession() {
   const again = session.by === "issuer" && !document.querySelector("dialog[open]");
   session.by = null;
-  try { if (again) { await leave(); return; } } catch { /* the door has all ways */ }
-  await out();
+  try {
+    if (again) {
+      await goToIssuer();
+      return;
+    }
+  } catch {
+    /* the sign-in page offers the other ways */
+  }
+  await requireSignIn();
 }
-async function out(said, there) {
-  looked = 0;
+
+async function requireSignIn(message, signOutUrl) {
+  sessionChecked = 0;
   let known = {};
-  try { await ask("session"); } catch (error) { known = error; }
-  $("main").replaceChildren(); door(known, show, said, there);
+  try {
+    await request("session");
+  } catch (error) {
+    known = error;
+  }
+  $("main").replaceChildren();
+  showSignIn(known, showScreen, message, signOutUrl);
 }
 
-offers.show = show;
-offers.out = async () => { const left = await ask("session", { method: "DELETE" }); session.by = null; history.replaceState(null, "", "#/people"); await out("", left?.out); };
-addEventListener("hashchange", () => { const code = once(); if (code) begin(code); else show(); });
-document.querySelector(".skip").addEventListener("click", (event) => { event.preventDefault(); $("main").focus(); }); // the address has the place
-addEventListener("pageshow", (event) => { if (event.persisted) { looked = 0; show(); } }); // the browser's back button
+hooks.show = showScreen;
+hooks.out = async () => {
+  const left = await request("session", { method: "DELETE" });
+  session.by = null;
+  history.replaceState(null, "", "#/people");
+  await requireSignIn("", left?.out);
+};
+addEventListener("hashchange", () => {
+  const code = takeLinkCode();
+  if (code) start(code);
+  else showScreen();
+});
+document.querySelector(".skip").addEventListener("click", (event) => {
+  event.preventDefault(); // the hash is the route
+  $("main").focus();
+});
+addEventListener("pageshow", (event) => {
+  if (event.persisted) {
+    sessionChecked = 0;
+    showScreen();
+  }
+}); // the browser's back button
 
-async function begin(code) {
-  const back = code ? null : returned();
-  const body = code ? { once: code } : back, fault = code ? "The link does not open this" : "Signing in was not completed";
-  if (back?.refused) { await out(`${fault}: ${back.refused}`); return; }
-  if (body) try { await enter(body); looked = 0; } catch (error) { await out(`${fault}: ${error.message}`); return; }
-  await show();
+async function start(code) {
+  const back = code ? null : takeIssuerResponse();
+  const body = code ? { once: code } : back,
+    fault = code ? "This link does not work" : "Signing in was not completed";
+  if (back?.refused) {
+    await requireSignIn(`${fault}: ${back.refused}`);
+    return;
+  }
+  if (body)
+    try {
+      await signIn(body);
+      sessionChecked = 0;
+    } catch (error) {
+      await requireSignIn(`${fault}: ${error.message}`);
+      return;
+    }
+  await showScreen();
 }
-begin(once());
+
+start(takeLinkCode());

@@ -3,42 +3,82 @@
 export const BASE = new URL("../../api/", import.meta.url);
 
 /** An error response; `status` is 0 if the server could not be reached. */
-export class Refused extends Error {
-  constructor(status, message, more = {}) { super(message); this.status = status; this.ways = more.ways ?? []; this.issuer = more.issuer; }
+export class ApiError extends Error {
+  constructor(status, message, more = {}) {
+    super(message);
+    this.status = status;
+    this.ways = more.ways ?? [];
+    this.issuer = more.issuer;
+  }
 }
 
-/** Send a request; `query` has its parameters, `body` is sent as JSON. Throws Refused. */
-export async function ask(path, { method = "GET", query = {}, body } = {}) {
+/** Send a request; `query` has its parameters, `body` is sent as JSON, `key` makes a repeat safe. Throws ApiError. */
+export async function request(path, { method = "GET", query = {}, body, key } = {}) {
   const url = new URL(path, BASE);
-  for (const [name, value] of Object.entries(query)) if (value !== null && value !== undefined) url.searchParams.set(name, value);
+  for (const [name, value] of Object.entries(query))
+    if (value !== null && value !== undefined) url.searchParams.set(name, value);
   const headers = { "X-Console": "1", ...(body === undefined ? {} : { "Content-Type": "application/json" }) };
-  let answer;
-  try { answer = await fetch(url, { method, headers, body: body === undefined ? undefined : JSON.stringify(body), credentials: "same-origin", cache: "no-store" }); }
-  catch { throw new Refused(0, "The server does not answer. What was read stays; try again."); }
-  if (!answer.ok) throw await problem(answer);
-  return parsed(await answer.text());
+  if (key) headers["Idempotency-Key"] = key;
+  let response;
+  try {
+    response = await fetch(url, {
+      method,
+      headers,
+      body: body === undefined ? undefined : JSON.stringify(body),
+      credentials: "same-origin",
+      cache: "no-store",
+    });
+  } catch {
+    throw new ApiError(0, "The server does not answer.");
+  }
+  if (!response.ok) throw await readError(response);
+  return parseJson(await response.text());
 }
-const parsed = (text) => { try { return text ? JSON.parse(text) : null; } catch { return null; } }; // a proxy may answer with HTML
+
+/** Return null for what is not JSON: a proxy may answer with HTML. */
+export const parseJson = (text) => {
+  try {
+    return text ? JSON.parse(text) : null;
+  } catch {
+    return null;
+  }
+};
+
+export const makeIdempotencyKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
+export const sleep = (milliseconds) => new Promise((resolve) => setTimeout(resolve, milliseconds));
+
+/** Turn a 404 into null. */
+export function ignoreMissing(error) {
+  if (error.status !== 404) throw error;
+  return null;
+}
 
 /** Return the reason in an error response. */
-export async function problem(answer) {
-  const said = parsed(await answer.text());
-  return new Refused(answer.status, said?.error?.message ?? said?.detail ?? `The server answered ${answer.status}.`, said?.error);
+export async function readError(response) {
+  const body = parseJson(await response.text());
+  return new ApiError(
+    response.status,
+    body?.error?.message ?? body?.detail ?? `The server answered ${response.status}.`,
+    body?.error,
+  );
 }
 
-/** Read all pages of a list; `seen` is called with the items so far. */
-export async function all(path, query = {}, seen = () => true) {
+/** Read all pages of a list; `onPage` is called with the items so far. */
+export async function readPages(path, query = {}, onPage = () => true) {
   const items = [];
   for (let after = null; ;) {
-    const page = await ask(path, { query: { ...query, limit: 1000, after } });
+    const page = await request(path, { query: { ...query, limit: 1000, after } });
     items.push(...page.items);
-    if (!seen(items, page.next !== null) || page.next === null) return items;
+    if (!onPage(items, page.next !== null) || page.next === null) return items;
     after = page.next;
   }
 }
 
 /** Return whether the server is ready. This needs no credential. */
-export async function ready() {
-  try { return await (await fetch(new URL("../../health/ready", BASE), { cache: "no-store" })).json(); }
-  catch { return { status: "away", reasons: { server: "it does not answer" } }; }
+export async function fetchHealth() {
+  try {
+    return await (await fetch(new URL("../../health/ready", BASE), { cache: "no-store" })).json();
+  } catch {
+    return { status: "away", reasons: { server: "it does not answer" } };
+  }
 }

@@ -1,5 +1,7 @@
 /* Create and change elements. Texts of users and agents are inserted as plain text, never as markup: do not use innerHTML. */
 
+import { formatRecent, formatTime } from "./format.js";
+
 export const $ = (id) => document.getElementById(id);
 
 /** Create an element: a name with classes, then attributes, `on…` listeners, `css`, children in any nesting. */
@@ -9,10 +11,14 @@ export function h(name, ...rest) {
   if (classes.length) node.className = classes.join(" ");
   for (const part of rest.flat(Infinity)) {
     if (part === null || part === undefined || part === false) continue;
-    if (part instanceof Node || typeof part !== "object") { node.append(part); continue; }
+    if (part instanceof Node || typeof part !== "object") {
+      node.append(part);
+      continue;
+    }
     for (const [key, value] of Object.entries(part)) {
       if (key.startsWith("on")) node.addEventListener(key.slice(2), value);
-      else if (key === "css") for (const [property, set] of Object.entries(value)) node.style.setProperty(property, set);
+      else if (key === "css")
+        for (const [property, set] of Object.entries(value)) node.style.setProperty(property, set);
       else if (value === true) node.setAttribute(key, "");
       else if (value !== false && value !== null && value !== undefined) node.setAttribute(key, value);
     }
@@ -21,54 +27,57 @@ export function h(name, ...rest) {
 }
 
 /** A text of a user or agent, in its own writing direction. */
-export const words = (text) => h("bdi", { dir: "auto" }, String(text));
-/** A text as people type it: without marks that cannot be seen, and with one form of letters that have two. */
-export const typed = (text) => text.normalize().replace(/\p{Cf}/gu, "").replace(/\s+/g, " ").trim();
-export const plural = (n, one, many = `${one}s`) => `${n.toLocaleString("en")} ${n === 1 ? one : many}`;
+export const userText = (text) => h("bdi", { dir: "auto" }, String(text));
 
-const KINDS = {
-  day: { day: "numeric", month: "short" },
-  week: { weekday: "short", day: "numeric", month: "short" },
-  clock: { hour: "2-digit", minute: "2-digit" },
-  second: { hour: "2-digit", minute: "2-digit", second: "2-digit" },
-  full: { weekday: "long", day: "numeric", month: "long", year: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", timeZoneName: "short" },
-};
-const formats = {};
-export const told = (time, how) => (formats[how] ??= new Intl.DateTimeFormat("en-GB", KINDS[how])).format(time);
-export const near = (time) => (told(time, "day") === told(Date.now(), "day") ? told(time, "clock") : told(time, "day"));
-export const stamp = (time) => h("time", { datetime: new Date(time).toISOString(), title: told(time, "full") }, near(time));
-export const who = (actor) => (actor ?? "unknown").replace(/^(client|token|worker|operator)\//, "");
+/** Replace the children of an element; they are given as for `h`. */
+export const fill = (node, ...children) => node.replaceChildren(...h("div", children).childNodes);
 
-export function say(text) {
-  $("said").replaceChildren(h("p", text));
-  clearTimeout(say.off);
-  say.off = setTimeout(() => $("said").replaceChildren(), 3500);
+export const renderTime = (time) =>
+  h("time", { datetime: new Date(time).toISOString(), title: formatTime(time, "full") }, formatRecent(time));
+
+/** A titled list; nothing if it has no items. */
+export const renderSection = (title, items) => items.some(Boolean) && h("section", h("h3", title), h("ul", items));
+
+/** Pairs of a name and a value, without those that have no value. */
+export const renderProperties = (pairs) =>
+  h(
+    "dl.facts",
+    pairs.map(([name, value]) => value && [h("dt", name), h("dd", value)]),
+  );
+
+/** A dated row of a list; with `href`, all of it is a link. */
+export const renderRow = (time, content, note, href) =>
+  h(
+    "li",
+    h(
+      href ? "a.memory" : "div.memory",
+      { href },
+      h("span.when.num", renderTime(time)),
+      h("span.words", content),
+      h("span.by", note),
+    ),
+  );
+
+export function showToast(text) {
+  $("toast").replaceChildren(h("p", text));
+  clearTimeout(showToast.off);
+  showToast.off = setTimeout(() => $("toast").replaceChildren(), 3000 + 50 * text.length);
 }
-export async function copy(text, what) {
-  try { await navigator.clipboard.writeText(text); say(`${what} copied`); } catch { say("This browser does not let pages copy"); }
+
+export async function copyText(text, what) {
+  try {
+    await navigator.clipboard.writeText(text);
+    showToast(`${what} copied`);
+  } catch {
+    showToast("This browser does not let pages copy");
+  }
 }
-export function save(name, value) {
-  const link = h("a", { href: URL.createObjectURL(new Blob([JSON.stringify(value, null, 2)], { type: "application/json" })), download: name });
+
+export function downloadJson(name, value) {
+  const link = h("a", {
+    href: URL.createObjectURL(new Blob([JSON.stringify(value, null, 2)], { type: "application/json" })),
+    download: name,
+  });
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 1000);
-}
-
-const cutter = Intl.Segmenter ? new Intl.Segmenter(undefined, { granularity: "word" }) : null;
-const parts = (text) => (cutter ? [...cutter.segment(text)].map((one) => one.segment) : text.split(/(\s+)/));
-
-/** Return the differences between two texts by words, also for scripts without spaces. */
-export function differing(before, after) {
-  const a = parts(before), b = parts(after);
-  if (a.length * b.length > 250_000) return [h("del", words(before)), " ", h("ins", words(after))];
-  const best = Array.from({ length: a.length + 1 }, () => new Uint16Array(b.length + 1));
-  for (let i = a.length - 1; i >= 0; i--) for (let j = b.length - 1; j >= 0; j--)
-    best[i][j] = a[i] === b[j] ? best[i + 1][j + 1] + 1 : Math.max(best[i + 1][j], best[i][j + 1]);
-  const found = [];
-  const add = (kind, text) => { if (found.at(-1)?.[0] === kind) found.at(-1)[1] += text; else found.push([kind, text]); };
-  for (let i = 0, j = 0; i < a.length || j < b.length;) {
-    if (i < a.length && j < b.length && a[i] === b[j]) { add("", a[i++]); j++; }
-    else if (i < a.length && (j === b.length || best[i + 1][j] >= best[i][j + 1])) add("del", a[i++]);
-    else add("ins", b[j++]);
-  }
-  return [h("bdi", { dir: "auto" }, found.map(([kind, text]) => (kind ? h(kind, text) : text)))];
 }

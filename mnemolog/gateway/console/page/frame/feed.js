@@ -1,21 +1,32 @@
 /* The live log. After a lost connection, the next one delivers what was missed. Hidden pages have no connection. */
 
-import { BASE, Refused, problem } from "./api.js";
-import { offers } from "./frame.js";
+import { ApiError, BASE, readError, sleep } from "./api.js";
+import { hooks } from "./frame.js";
 
 const PAUSE = 1000;
 
-/** Follow the log from a place until the screen is closed. `lost` gets the time since when the connection is lost, or null. */
-export function follow(after, query, told, lost = () => {}) {
-  let at = after, away = null, call = null, over = false;
+/** Follow the log from a place until the screen is closed. `onLost` gets the time since when the connection is lost, or null. */
+export function followLog(after, query, onEntries, onLost = () => {}) {
+  let at = after,
+    lostSince = null,
+    controller = null,
+    stopped = false;
   const url = new URL("audit/changes", BASE);
   for (const [name, value] of Object.entries(query)) if (value) url.searchParams.set(name, value);
   async function connect() {
-    call = new AbortController();
-    const answer = await fetch(url, { headers: { "X-Console": "1", Accept: "text/event-stream", "Last-Event-ID": at }, credentials: "same-origin", cache: "no-store", signal: call.signal });
-    if (!answer.ok) throw await problem(answer);
-    if (away) { away = null; lost(null); }
-    const lines = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+    controller = new AbortController();
+    const response = await fetch(url, {
+      headers: { "X-Console": "1", Accept: "text/event-stream", "Last-Event-ID": at },
+      credentials: "same-origin",
+      cache: "no-store",
+      signal: controller.signal,
+    });
+    if (!response.ok) throw await readError(response);
+    if (lostSince) {
+      lostSince = null;
+      onLost(null);
+    }
+    const lines = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = ""; ;) {
       const { done, value } = await lines.read();
       if (done) return;
@@ -28,23 +39,42 @@ export function follow(after, query, told, lost = () => {}) {
           if (line.startsWith("id: ")) at = line.slice(4);
         }
       }
-      if (entries.length && !over) told(entries);
+      if (entries.length && !stopped) onEntries(entries);
     }
   }
   async function run() {
-    while (!over) {
-      if (document.hidden) { await new Promise((seen) => { document.addEventListener("visibilitychange", seen, { once: true }); }); continue; }
-      try { await connect(); } catch (error) {
-        if (over) return;
-        if (error instanceof Refused && error.status === 401) { offers.show(); return; }
-        if (error instanceof Refused && error.status < 429) throw error;
-        if (!document.hidden && !away) { away = Date.now(); lost(away); }
-        await new Promise((go) => { setTimeout(go, PAUSE); });
+    while (!stopped) {
+      if (document.hidden) {
+        await new Promise((resolve) => {
+          document.addEventListener("visibilitychange", resolve, { once: true });
+        });
+        continue;
+      }
+      try {
+        await connect();
+      } catch (error) {
+        if (stopped) return;
+        if (error instanceof ApiError && error.status === 401) {
+          hooks.show();
+          return;
+        }
+        if (error instanceof ApiError && error.status < 429) throw error;
+        if (!document.hidden && !lostSince) {
+          lostSince = Date.now();
+          onLost(lostSince);
+        }
+        await sleep(PAUSE);
       }
     }
   }
-  const hide = () => { if (document.hidden) call?.abort(); };
+  const hide = () => {
+    if (document.hidden) controller?.abort();
+  };
   document.addEventListener("visibilitychange", hide);
-  offers.leave.push(() => { over = true; call?.abort(); document.removeEventListener("visibilitychange", hide); });
+  hooks.leave.push(() => {
+    stopped = true;
+    controller?.abort();
+    document.removeEventListener("visibilitychange", hide);
+  });
   run();
 }

@@ -1,39 +1,120 @@
 /* Describe the entries of the log in words. Their details show the log's own names. */
 
-import { copy, differing, h, plural, told, who, words } from "../frame/dom.js";
-import { link, pane } from "../frame/frame.js";
-import { receipt } from "./erasures.js";
+import { renderDiff } from "../frame/diff.js";
+import { copyText, h, renderProperties, userText } from "../frame/dom.js";
+import { formatActor, formatTime, plural } from "../frame/format.js";
+import { hasRight, makeLink, showPane } from "../frame/frame.js";
+import { undoWriter } from "../memories/undo.js";
+import { offerReceipt } from "./erasures.js";
 
 const VERBS = {
-  "memory-added": "learned", "memory-updated": "changed", "memory-deleted": "deleted", "message-added": "said", "event-appended": "said", "event-updated": "changed", "event-deleted": "deleted",
-  "session-created": "opened", "session-updated": "changed", "session-deleted": "deleted", "space-created": "opened", "space-updated": "changed", "space-deleted": "deleted",
-  "erased-fact": "erased", erased: "took away", "retention-set": "set", "person-held": "held",
+  "memory-added": "added",
+  "memory-retired": "retired",
+  "memory-restored": "restored",
+  "message-read": "read for learning",
+  "message-withdrawn": "withdrawn",
+  "message-reinstated": "reinstated",
+  "memory-updated": "changed",
+  "memory-deleted": "deleted",
+  "message-added": "written",
+  "event-appended": "written",
+  "event-updated": "changed",
+  "event-deleted": "deleted",
+  "session-created": "opened",
+  "session-updated": "changed",
+  "session-deleted": "deleted",
+  "space-created": "opened",
+  "space-updated": "changed",
+  "space-deleted": "deleted",
+  "erased-fact": "erased",
+  erased: "erased",
+  "retention-set": "set",
+  "person-held": "held",
 };
 /** The kinds of entries for the filter, with their names in the log. */
 export const KINDS = {
-  learned: ["memory-added"], changed: ["memory-updated", "event-updated", "session-updated", "space-updated"], said: ["message-added", "event-appended"],
+  learned: ["memory-added"],
+  changed: ["memory-updated", "event-updated", "session-updated", "space-updated"],
+  said: ["message-added", "event-appended"],
+  retired: ["memory-retired", "memory-restored", "message-withdrawn", "message-reinstated"],
   deleted: ["memory-deleted", "event-deleted", "session-deleted", "space-deleted", "erased"],
-  access: ["client-created", "client-revoked", "token-created", "token-revoked", "key-created", "key-revoked", "retention-set"],
+  access: [
+    "client-created",
+    "client-revoked",
+    "token-created",
+    "token-revoked",
+    "key-created",
+    "key-revoked",
+    "retention-set",
+  ],
 };
-export const verb = (e) => VERBS[e.what] ?? e.what.replaceAll("-", " ");
+export const describeAction = (entry) => VERBS[entry.what] ?? entry.what.replaceAll("-", " ");
 
 /** Return the text of an entry; for a change, the differences. */
-export function said(e) {
-  const set = Object.fromEntries(e.changes.map((one) => [one.field, one])), text = set.content ?? set["body.content"] ?? set.description;
-  if (e.what === "erased-fact") return h("span.quiet", "Something was here; what, the log does not keep");
-  if (e.took) return h("span.quiet", `${plural(e.took, "record")} of a ${e.stream.split("/").at(-2)}, for good`);
-  if (typeof text?.before === "string" && typeof text.after === "string") return differing(text.before, text.after);
-  if (typeof text?.after === "string") return words(text.after);
-  const first = e.changes.find((one) => one.after !== undefined && one.after !== null && one.field !== "agent" && one.field !== "invoker");
-  return first ? h("span.quiet", `${first.field}: `, words(typeof first.after === "string" ? first.after : JSON.stringify(first.after))) : h("span.quiet", e.stream.split("/").at(-2));
+export function renderFactText(entry) {
+  const set = Object.fromEntries(entry.changes.map((one) => [one.field, one])),
+    text = set.content ?? set["body.content"] ?? set.description;
+  const kind = entry.stream.split("/").at(-2).replace("group", "conversation");
+  if (entry.what === "erased-fact") return h("span.quiet", "Erased content");
+  if (entry.took) return h("span.quiet", `${plural(entry.took, "record")} erased (${kind})`);
+  if (typeof text?.before === "string" && typeof text.after === "string") return renderDiff(text.before, text.after);
+  if (typeof text?.after === "string") return userText(text.after);
+  if (/^(memory-re|message-)/.test(entry.what))
+    return h("span.quiet", `A ${entry.what.split("-")[0]}`, set.undo && ", by an undo");
+  const first = entry.changes.find(
+    (one) => one.after !== undefined && one.after !== null && one.field !== "agent" && one.field !== "invoker",
+  );
+  return first
+    ? h(
+        "span.quiet",
+        `${first.field}: `,
+        userText(typeof first.after === "string" ? first.after : JSON.stringify(first.after)),
+      )
+    : h("span.quiet", kind);
 }
 
 /** Show all details of an entry. */
-export function opened(e) {
-  const at = Date.parse(e.time), fact = (name, value) => [h("dt", name), h("dd", value)], id = e.stream.split("/").at(-1);
-  pane([h("p.full", said(e)),
-    h("dl.facts", fact("What", `${e.what}, version ${e.version}`), fact("When", told(at, "full")), fact("By", e.actor ?? "not kept"), e.invokerID && fact("About", words(e.invokerID)), e.agentID && fact("Agent", words(e.agentID)),
-      fact("Position", h("span.mono", e.position)), fact("Stream", h("button.link.mono", { onclick: () => copy(e.stream, "Name") }, e.stream)), fact("Command", h("button.link.mono", { onclick: () => copy(e.command, "Id") }, e.command))),
-    e.agentID && h("div.tools", h("a.button", { href: link(["person", e.invokerID, e.agentID], { at, id: e.what.startsWith("memory") ? id : null }) }, "What was known at this moment")),
-    e.took > 0 && receipt(id)], `Entry by ${who(e.actor)}`);
+export function showFact(entry) {
+  const at = Date.parse(entry.time),
+    id = entry.stream.split("/").at(-1);
+  showPane(
+    [
+      h("p.full", renderFactText(entry)),
+      renderProperties([
+        ["What", `${entry.what}, version ${entry.version}`],
+        ["When", formatTime(at, "full")],
+        ["By", entry.actor],
+        ["Person", entry.invokerID && userText(entry.invokerID)],
+        ["Agent", entry.agentID && userText(entry.agentID)],
+        ["Position", h("span.mono", entry.position)],
+        ["Stream", h("button.link.mono", { onclick: () => copyText(entry.stream, "Name") }, entry.stream)],
+        ["Command", h("button.link.mono", { onclick: () => copyText(entry.command, "Id") }, entry.command)],
+      ]),
+      entry.agentID &&
+        h(
+          "div.tools",
+          h(
+            "a.button",
+            {
+              href: makeLink(["person", entry.invokerID, entry.agentID], {
+                at,
+                id: entry.what.startsWith("memory") ? id : null,
+              }),
+            },
+            "Memories at that time",
+          ),
+          entry.actor &&
+            hasRight("program") &&
+            h(
+              "button",
+              {
+                onclick: () => undoWriter({ user: entry.invokerID, agent: entry.agentID }, entry.actor, entry.time),
+              },
+              "Undo…",
+            ),
+        ),
+      entry.took > 0 && offerReceipt(id),
+    ],
+    `Entry by ${formatActor(entry.actor)}`,
+  );
 }

@@ -1,72 +1,187 @@
 /* The log, newest first. Scrolling loads older entries, and new ones appear at the top. */
 
-import { ask } from "../frame/api.js";
-import { $, h, plural, told, who, words } from "../frame/dom.js";
-import { KINDS, opened, said, verb } from "./facts.js";
-import { follow } from "../frame/feed.js";
-import { go, here, keep, may, pane, session } from "../frame/frame.js";
-import { many } from "../frame/table.js";
+import { request } from "../frame/api.js";
+import { $, h, userText } from "../frame/dom.js";
+import { followLog } from "../frame/feed.js";
+import { formatActor, formatTime, plural } from "../frame/format.js";
+import { explainAuditor, hasRight, navigate, route, saveRoute, showPane } from "../frame/frame.js";
+import { createTable } from "../frame/table.js";
+import { KINDS, describeAction, renderFactText, showFact } from "./facts.js";
 
-const PAGE = 200, TOP = 20, CALM = 300, ENOUGH = 40, DAY = 86_400_000;
+const PAGE = 200,
+  TOP = 20,
+  DEBOUNCE = 300,
+  ENOUGH = 40,
+  DAY = 86_400_000;
 
-export async function log(kind = "") {
-  if (!may("auditor")) { $("main").replaceChildren(h("div.empty", h("h1", "Log"), h("p", "The log needs the right auditor."), h("p.small", ...(session.by === "issuer" ? ["Your identity provider gives it with the role ", h("code", "mnemolog.auditor")] : ["Make a token that has it: ", h("code", "mnemolog tokens create --role program --role auditor")])))); return; }
-  const at = location.hash, query = { what: (KINDS[kind] ?? []).join(","), find: here.q };
-  let rows = [], fresh = [], next, busy = false, paused = false;
-  const count = h("span.sub.small.num", { role: "status" }), state = h("span.small.quiet", { role: "status" }), none = h("div.empty", { hidden: true }, h("p", "Nothing of this kind stands in the log."), h("p.small", "What was erased is not found by its words."));
-  const filter = h("input.wide", { type: "search", id: "filter", value: here.q, maxlength: 200, placeholder: "Words, a person, an agent, an id", "aria-label": "Filter the log", oninput: () => {
-    clearTimeout(filter.calm);
-    filter.calm = setTimeout(() => { here.q = filter.value.trim(); keep(); log(kind).then(() => $("filter")?.focus()); }, CALM);
-  } });
-  const kinds = h("select", { "aria-label": "What happened", onchange: () => go(["log", ...(kinds.value ? [kinds.value] : [])], { q: here.q, at: null }) },
-    [["", "Everything"], ["learned", "Learned"], ["changed", "Changed"], ["said", "Said"], ["deleted", "Deleted"], ["access", "Who may come in"]].map(([value, name]) => h("option", { value, selected: value === kind }, name)));
-  const flow = h("button", { "aria-pressed": "false", onclick: () => { paused = !paused; flow.setAttribute("aria-pressed", String(paused)); flow.textContent = paused ? "Go on" : "Pause"; show(); } }, "Pause");
-  const pill = h("button.main.more", { hidden: true, onclick: () => { table.body.scrollTop = 0; show(true); } });
-  const when = (time) => (time > Date.now() - DAY ? [told(time, "second")] : [told(time, "day"), h("span.wide-only", ` ${told(time, "clock")}`)]);
-  const table = many("log", [h("span", "When"), h("span", "What"), h("span", "About"), h("span", "Words"), h("span.opt", "By")], rows,
-    (e) => [h("span.num.quiet", { title: told(Date.parse(e.time), "full") }, when(Date.parse(e.time))), h("span", verb(e)), h("span", e.invokerID ? words(e.invokerID) : "–"), h("span", said(e)), h("span.quiet.opt", e.actor ? who(e.actor) : "–")],
-    opened, () => older());
+export async function showLog(kind = "") {
+  if (!hasRight("auditor")) {
+    $("main").replaceChildren(h("div.empty", h("h1", "Log"), explainAuditor("The log")));
+    return;
+  }
+  const at = location.hash,
+    query = { what: (KINDS[kind] ?? []).join(","), find: route.q };
+  let rows = [],
+    fresh = [],
+    next,
+    busy = false,
+    paused = false;
+  const count = h("span.sub.small.num", { role: "status" }),
+    state = h("span.small.quiet", { role: "status" }),
+    none = h("div.empty", { hidden: true }, h("p", "No entries match."), h("p.small", "Erased text cannot be found."));
+  const filter = h("input.wide", {
+    type: "search",
+    id: "filter",
+    value: route.q,
+    maxlength: 200,
+    placeholder: "Words, a person, an agent, an id",
+    "aria-label": "Filter the log",
+    oninput: () => {
+      clearTimeout(filter.timer);
+      filter.timer = setTimeout(() => {
+        route.q = filter.value.trim();
+        saveRoute();
+        showLog(kind).then(() => $("filter")?.focus());
+      }, DEBOUNCE);
+    },
+  });
+  const kinds = h(
+    "select",
+    {
+      "aria-label": "What happened",
+      onchange: () => navigate(["log", ...(kinds.value ? [kinds.value] : [])], { q: route.q, at: null }),
+    },
+    [
+      ["", "Everything"],
+      ["learned", "Memories added"],
+      ["changed", "Changed"],
+      ["retired", "Retired or restored"],
+      ["said", "Messages"],
+      ["deleted", "Deleted"],
+      ["access", "Access and policy"],
+    ].map(([value, name]) => h("option", { value, selected: value === kind }, name)),
+  );
+  const pauseButton = h(
+    "button",
+    {
+      "aria-pressed": "false",
+      onclick: () => {
+        paused = !paused;
+        pauseButton.setAttribute("aria-pressed", String(paused));
+        pauseButton.textContent = paused ? "Resume" : "Pause";
+        show();
+      },
+    },
+    "Pause",
+  );
+  const pill = h("button.main.more", {
+    hidden: true,
+    onclick: () => {
+      table.body.scrollTop = 0;
+      show(true);
+    },
+  });
+  const when = (time) =>
+    time > Date.now() - DAY
+      ? [formatTime(time, "second")]
+      : [formatTime(time, "day"), h("span.wide-only", ` ${formatTime(time, "clock")}`)];
+  const table = createTable(
+    "log",
+    [h("span", "When"), h("span", "What"), h("span", "Person"), h("span", "Text"), h("span.opt", "By")],
+    rows,
+    (entry) => [
+      h("span.num.quiet", { title: formatTime(Date.parse(entry.time), "full") }, when(Date.parse(entry.time))),
+      h("span", describeAction(entry)),
+      h("span", entry.invokerID ? userText(entry.invokerID) : "–"),
+      h("span", renderFactText(entry)),
+      h("span.quiet.opt", entry.actor ? formatActor(entry.actor) : "–"),
+    ],
+    showFact,
+    () => loadOlder(),
+  );
 
   function show(asked = false) {
     const top = asked || (table.body.scrollTop < TOP && !paused);
     const added = top ? fresh.length : 0;
-    if (top && added) { rows = [...fresh, ...rows]; fresh = []; }
-    pill.textContent = `${fresh.length.toLocaleString("en")} new`; pill.hidden = !fresh.length;
+    if (top && added) {
+      rows = [...fresh, ...rows];
+      fresh = [];
+    }
+    pill.textContent = `${fresh.length.toLocaleString("en")} new`;
+    pill.hidden = !fresh.length;
     count.textContent = `${plural(rows.length, "entry", "entries")}${next ? ", older ones as you scroll" : ""}`;
     none.hidden = rows.length > 0 || next !== null;
     table.set(rows, added);
   }
-  async function older() {
+  async function loadOlder() {
     if (busy || next === null) return;
     busy = true;
     try {
-      for (let found = 0; found < ENOUGH && next !== null && here.path[0] === "log";) { // a page with few results has searched only a part of the log
-        const page = await ask("audit/changes", { query: { ...query, before: next, limit: PAGE } });
+      for (let found = 0; found < ENOUGH && next !== null && route.path[0] === "log";) {
+        // a page with few results has searched only a part of the log
+        const page = await request("audit/changes", { query: { ...query, before: next, limit: PAGE } });
         if (table.whole !== $("main").querySelector(".many")) return;
-        rows = [...rows, ...page.entries]; next = page.next; found += page.entries.length;
+        rows = [...rows, ...page.entries];
+        next = page.next;
+        found += page.entries.length;
         show();
       }
-    } catch (error) { state.textContent = error.message; } finally { busy = false; }
+    } catch (error) {
+      state.textContent = error.message;
+    } finally {
+      busy = false;
+    }
   }
   /* Something was erased, so remove it from the screen. */
-  async function again() {
+  async function reload() {
     try {
-      const page = await ask("audit/changes", { query: { ...query, limit: Math.min(1000, Math.max(PAGE, rows.length + fresh.length)) } });
-      if (table.whole.isConnected) { rows = page.entries; fresh = []; next = page.next; pane(null); show(); }
-    } catch { table.calm = setTimeout(again, 1000); }
+      const page = await request("audit/changes", {
+        query: { ...query, limit: Math.min(1000, Math.max(PAGE, rows.length + fresh.length)) },
+      });
+      if (table.whole.isConnected) {
+        rows = page.entries;
+        fresh = [];
+        next = page.next;
+        showPane(null);
+        show();
+      }
+    } catch {
+      table.timer = setTimeout(reload, 1000);
+    }
   }
-  const first = await ask("audit/changes", { query: { ...query, limit: PAGE } });
+  const first = await request("audit/changes", { query: { ...query, limit: PAGE } });
   if (location.hash !== at && location.hash.split("?")[0] !== at.split("?")[0]) return;
-  rows = first.entries; next = first.next;
-  $("main").replaceChildren(h("div.head", h("div.title", h("h1", "Log"), count, state, h("span.gap"), flow), h("div.tools", filter, kinds)), h("div.spaced"), h("div.under", pill, table.whole), none);
+  rows = first.entries;
+  next = first.next;
+  $("main").replaceChildren(
+    h(
+      "div.head",
+      h("div.title", h("h1", "Log"), count, state, h("span.gap"), pauseButton),
+      h("div.tools", filter, kinds),
+    ),
+    h("div.spaced"),
+    h("div.under", pill, table.whole),
+    none,
+  );
   show();
-  if (rows.length < ENOUGH) older();
-  table.body.addEventListener("scroll", () => { if (fresh.length && table.body.scrollTop < TOP) show(); });
+  if (rows.length < ENOUGH) loadOlder();
+  table.body.addEventListener("scroll", () => {
+    if (fresh.length && table.body.scrollTop < TOP) show();
+  });
   const hides = query.find || (query.what && !query.what.includes("erased"));
-  follow(first.latest, query, (entries) => {
-    fresh = [...entries.filter((e) => !(e.took && hides)).reverse(), ...fresh];
-    show();
-    if (entries.some((e) => e.took)) { clearTimeout(table.calm); table.calm = setTimeout(again, CALM); }
-  },
-    (since) => { state.textContent = since ? `Not live since ${told(since, "clock")}, trying again` : ""; });
+  followLog(
+    first.latest,
+    query,
+    (entries) => {
+      fresh = [...entries.filter((entry) => !(entry.took && hides)).reverse(), ...fresh];
+      show();
+      if (entries.some((entry) => entry.took)) {
+        clearTimeout(table.timer);
+        table.timer = setTimeout(reload, DEBOUNCE);
+      }
+    },
+    (since) => {
+      state.textContent = since ? `Disconnected since ${formatTime(since, "clock")}, trying again` : "";
+    },
+  );
 }

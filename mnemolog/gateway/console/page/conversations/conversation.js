@@ -1,0 +1,66 @@
+/* One conversation, with a way to ask what each answer was given. */
+
+import { readPages } from "../frame/api.js";
+import { $, downloadJson, fill, h, userText } from "../frame/dom.js";
+import { makeLink, showPastBanner, trackScreen } from "../frame/frame.js";
+import { createSlider } from "../frame/time.js";
+import { undoConversation } from "../memories/undo.js";
+import { loadHistory, loadOwner } from "../people/owner.js";
+import { fetchLogCursor, watchOwner } from "../people/watching.js";
+import { showGiven } from "./given.js";
+import { labelTechnical, nameSpeaker, renderMessages } from "./messages.js";
+
+export async function showConversation(user, agent, name) {
+  const isCurrent = trackScreen();
+  const cursor = await fetchLogCursor();
+  const owner = await loadOwner(user, agent);
+  const summary = owner?.conversations.find((one) => one.name === name);
+  const [transcript] = summary
+    ? await Promise.all([
+        readPages(`conversations/${encodeURIComponent(name)}/messages`, { user, agent }),
+        loadHistory(owner),
+      ])
+    : [];
+  if (!isCurrent()) return;
+  const back = h("a", { href: makeLink(["person", user, agent, "talks"]) }, userText(user));
+  if (!summary) {
+    fill($("main"), h("div.empty", h("p", "This conversation does not exist, or has been erased."), back));
+    return;
+  }
+
+  const stored = new Map(owner.entries.filter(({ what }) => what === "message-added").map(({ id, at }) => [id, at]));
+  const messages = transcript.map((message) => ({
+    ...message,
+    stored: stored.get(message.id),
+    speaker: nameSpeaker(message),
+    technical: labelTechnical(message),
+  }));
+  const area = h("div.talk");
+  function explain(answer) {
+    for (const turn of area.children) turn.classList.toggle("chosen", turn.dataset.id === answer.id);
+    showGiven(owner, answer);
+  }
+  const renderWhy = (message) =>
+    message.role === "assistant" &&
+    !message.technical &&
+    h("button.link.small", { onclick: () => explain(message) }, "Why did it say that?");
+  function draw() {
+    showPastBanner();
+    fill(area, renderMessages(messages, renderWhy));
+  }
+  const title = h(
+    "div.title",
+    back,
+    h("span.quiet", "/"),
+    h("h1", { title: name }, userText(summary.title || name)),
+    watchOwner(owner, cursor),
+    h("span.gap"),
+    h("button.little", { onclick: () => undoConversation(owner, name) }, "Undo…"),
+    h("button.little", { onclick: () => downloadJson("conversation.json", messages.map(toExported)) }, "Export"),
+  );
+  fill($("main"), h("div.head.ruled", title, owner.entries.length > 0 && createSlider(owner.entries, draw)), area);
+  draw();
+  area.querySelector(".chosen")?.scrollIntoView({ block: "center" });
+}
+
+const toExported = ({ created, speaker, role, text }) => ({ time: created, from: speaker, role, text });

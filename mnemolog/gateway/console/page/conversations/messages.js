@@ -1,0 +1,78 @@
+/* Messages as a transcript, and quoted elsewhere. */
+
+import { parseJson } from "../frame/api.js";
+import { fill, h, userText } from "../frame/dom.js";
+import { formatActor, formatMoment, formatTime, shorten } from "../frame/format.js";
+import { makeLink, route } from "../frame/frame.js";
+
+const LONG = 1500;
+
+export const linkToMessage = ({ user, agent, conversation, id }) =>
+  makeLink(["talk", user, agent, conversation], { id, at: null });
+export const nameSpeaker = ({ name, role, user, agent }) => name ?? { user, assistant: agent }[role] ?? role;
+
+export function renderQuote(message) {
+  return h(
+    "li.hit",
+    h("a", { href: linkToMessage(message) }, userText(shorten(message.text, 240))),
+    h("p.quiet.small", formatMoment(message.created)),
+  );
+}
+
+/** Return a transcript with a heading for each day; `renderExtra` returns what stands beside a speaker. */
+export function renderMessages(messages, renderExtra = () => null) {
+  const shownTime = route.at ?? Infinity;
+  const days = messages.map(({ created }) => formatTime(created, "week"));
+  return messages.map((message, n) => {
+    const { id, number, speaker, created, kind } = message;
+    const deleted = message.deleted?.at <= shownTime && message.deleted;
+    const classes = [
+      "article.turn",
+      message.role !== "user" && "agent",
+      deleted && "hole",
+      message.stored > shownTime && "later",
+      id && id === route.id && "chosen",
+    ];
+    return [
+      days[n] !== days[n - 1] && h("p.dayline", days[n]),
+      h(
+        classes.filter(Boolean).join("."),
+        { "data-id": id, "aria-label": `Message ${number} from ${speaker}` },
+        h("span.no.num", { title: "Number in this conversation" }, number),
+        h(
+          "div.say",
+          h(
+            "div.from",
+            h("b", userText(speaker)),
+            h("time", { title: formatTime(created, "full") }, formatTime(created, "second")),
+            kind && kind !== "message" && h("span.chip", userText(kind)),
+            message.withdrawn &&
+              h("span.chip.then", { title: "Undone: no longer searched, given or learned" }, "withdrawn"),
+            renderExtra(message),
+          ),
+          deleted
+            ? h("div.bubble", `Deleted on ${formatMoment(deleted.at)} by ${formatActor(deleted.actor)}.`)
+            : renderBody(message),
+        ),
+      ),
+    ];
+  });
+}
+
+function renderBody({ text, technical }) {
+  if (technical) return h("details.technical", h("summary", technical), h("pre.code", text));
+  const more = text.length > LONG && h("button.link", { onclick: () => fill(bubble, userText(text)) }, "Show all");
+  const bubble = h("div.bubble", userText(shorten(text, LONG)), more && [" ", more]);
+  return bubble;
+}
+
+/** Return a label for a message that is not part of the dialogue, else null. */
+export function labelTechnical({ role, metadata }) {
+  // The OpenAI Agents adapter keeps its items in the metadata.
+  const item = parseJson(metadata.item);
+  const type = typeof item?.type === "string" ? item.type : "";
+  if (role === "tool" || type.endsWith("_output")) return "Tool result";
+  if (role === "system") return "Instructions";
+  if (type.endsWith("_call")) return typeof item.name === "string" ? `Tool call: ${item.name}` : "Tool call";
+  return type === "reasoning" ? "Reasoning" : null;
+}

@@ -1,0 +1,123 @@
+/* One memory: where it came from, what it replaced, which answers were given it, and its versions. */
+
+import { linkToMessage, renderQuote } from "../conversations/messages.js";
+import { request } from "../frame/api.js";
+import { renderDiff } from "../frame/diff.js";
+import { $, copyText, h, renderProperties, renderSection, showToast, userText } from "../frame/dom.js";
+import { formatActor, formatMoment, formatTime, plural, shorten } from "../frame/format.js";
+import { renderLater } from "../frame/forms.js";
+import { hasRight, hooks, makeLink, route, saveRoute, showPane } from "../frame/frame.js";
+import { correctMemory, eraseMemory, toggleRetired } from "./edit.js";
+import { RETIRED } from "./list.js";
+import { undoWriter } from "./undo.js";
+
+const ANSWERS = 20;
+
+export const linkToMemory = ({ user, agent, id, retired }) =>
+  makeLink(["person", user, agent, retired ? "retired" : "memories"], { id, at: null });
+
+export function showMemory(owner, id) {
+  route.id = id;
+  saveRoute();
+  for (const row of $("main").querySelectorAll("[role=option]"))
+    row.setAttribute("aria-selected", row.dataset.id === id);
+  showPane(
+    renderLater(() => loadDetails(owner, id)),
+    route.at === null ? "Memory" : "Memory, as it is now",
+  );
+}
+
+async function loadDetails(owner, id) {
+  const path = `memories/${encodeURIComponent(id)}`;
+  const [origin, history, answers] = await Promise.all([
+    request(`${path}/origin`),
+    request(`${path}/history`),
+    loadAnswers(path),
+  ]);
+  const { memory, model, sources, replaced, successor } = origin;
+  const { user, agent } = memory;
+  const renderOther = (other) => h("li.hit", h("a", { href: linkToMemory(other) }, userText(shorten(other.text))));
+  const erased = memory.sources.length - sources.length;
+  return [
+    memory.retired && h("p.note.then", `Agents no longer get this memory: it is ${RETIRED[memory.retired]}.`),
+    h("p.full", userText(memory.text)),
+    h(
+      "div.tools",
+      !memory.retired && h("button.little", { onclick: () => correctMemory(memory) }, "Correct…"),
+      h("button.little", { onclick: () => toggleRetired(memory) }, memory.retired ? "Restore" : "Retire"),
+      h("button.little.danger", { onclick: () => eraseMemory(origin) }, "Erase…"),
+    ),
+    renderSection("Learned from", [
+      ...sources.map(renderQuote),
+      erased > 0 && h("li.hit.quiet", `${plural(erased, "message")}, erased since`),
+    ]),
+    renderSection("Replaces", replaced.map(renderOther)),
+    renderSection("Replaced by", [successor && renderOther(successor)]),
+    renderSection("Answers that were given it", answers.length ? answers : [h("li.quiet.small", "None recorded.")]),
+    h("h3", "History"),
+    h(
+      "ol.story",
+      history.items
+        .map((version, n) => renderVersion({ ...owner, user, agent }, version, history.items[n - 1]))
+        .reverse(),
+    ),
+    renderProperties([
+      ["Created", formatTime(memory.created, "full")],
+      ["Expires", memory.expires && formatTime(memory.expires, "full")],
+      [
+        "Written in",
+        memory.conversation && h("a", { href: linkToMessage({ ...memory, id: null }) }, userText(memory.conversation)),
+      ],
+      ["Model", model],
+      ["Key", memory.key && userText(memory.key)],
+      ...Object.entries(memory.metadata).map(([name, value]) => [
+        userText(name),
+        userText(typeof value === "string" ? value : JSON.stringify(value)),
+      ]),
+      ["Id", h("button.link.mono", { onclick: () => copyText(id, "Id") }, id)],
+    ]),
+    h(
+      "div.tools",
+      h("button.little", { onclick: () => copyText(location.href, "Link") }, "Copy link"),
+      h("button.little", { onclick: () => copyText(`mnemolog audit show ${memory.id}`, "Command") }, "Copy command"),
+    ),
+  ];
+}
+
+async function loadAnswers(path, after = null) {
+  const { items, next } = await request(`${path}/answers`, { query: { limit: ANSWERS, after } });
+  const rows = items.map(renderQuote);
+  const onclick = () =>
+    loadAnswers(path, next).then(
+      (further) => more.replaceWith(...further),
+      (error) => showToast(error.message),
+    );
+  const more = h("li", h("button.link", { onclick }, "Show more"));
+  return next ? [...rows, more] : rows;
+}
+
+function renderVersion(owner, version, previous) {
+  const { actor, time } = version;
+  const travel = () => {
+    route.at = Date.parse(time);
+    saveRoute();
+    hooks.show();
+  };
+  const header =
+    time &&
+    h(
+      "div.who",
+      h("b", { title: actor }, userText(formatActor(actor, owner.person))),
+      hasRight("auditor")
+        ? h("button.link", { onclick: travel, title: "Show the memories at this time" }, formatMoment(time))
+        : formatMoment(time),
+      actor && h("button.link", { onclick: () => undoWriter(owner, actor, time) }, "Undo…"),
+    );
+  return h(previous ? "li.changed" : "li", header, describeVersion(version, previous));
+}
+
+function describeVersion({ text, retired }, previous) {
+  if (!previous) return userText(shorten(text));
+  if (text !== previous.text) return renderDiff(previous.text, text);
+  return h("span.chip", RETIRED[retired] ?? (previous.retired ? "restored" : "same text"));
+}

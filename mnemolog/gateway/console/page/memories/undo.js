@@ -1,0 +1,142 @@
+/* Undo what an author or a conversation has done: choose, preview, apply, and reverse if that was a mistake. */
+
+import { renderQuote } from "../conversations/messages.js";
+import { request } from "../frame/api.js";
+import { renderDiff } from "../frame/diff.js";
+import { fill, h, renderSection, showToast, userText } from "../frame/dom.js";
+import { formatActor, formatLocal, plural } from "../frame/format.js";
+import { createForm, renderError, renderField, showResult } from "../frame/forms.js";
+import { hasRight, openDialog } from "../frame/frame.js";
+
+const ACTIONS = {
+  retire: "Memories to retire",
+  restore: "Memories to restore",
+  update: "Memories to change back",
+  withdraw: "Messages to withdraw from searches and learning",
+  reinstate: "Messages to reinstate",
+};
+const CONFLICTS = { changed: "changed since", "key-taken": "another memory has its key" };
+
+export function undoConversation({ user, agent }, conversation) {
+  choosePeriod(
+    "Undo this conversation",
+    h("p", "This takes back its messages, and the memories that were learned from it or written in it."),
+    () => ({ user, agent, conversation }),
+  );
+}
+
+/** Ask whose writes to undo, by default those of the owner's last author. */
+export function undoWriter({ user, agent, person, entries = [] }, writer = null, since = null) {
+  const actors = [...new Set([writer, ...entries.map(({ actor }) => actor).reverse()])].filter(Boolean);
+  if (!actors.length) {
+    showToast("The history is still loading");
+    return;
+  }
+  const author = h(
+    "select",
+    actors.map((actor) => h("option", { value: actor }, formatActor(actor, person))),
+  );
+  const scopes = [
+    [`${user}, agent ${agent}`, { user, agent }],
+    [`${user}, all agents`, { user }],
+  ];
+  if (hasRight("program") && hasRight("auditor")) scopes.push(["Everybody", {}]);
+  const scope = h(
+    "select",
+    scopes.map(([label]) => h("option", label)),
+  );
+  choosePeriod(
+    "Undo an author’s writes",
+    [renderField("Author", author), renderField("About", scope)],
+    () => ({ writer: author.value, ...scopes[scope.selectedIndex][1] }),
+    since,
+  );
+}
+
+function choosePeriod(title, content, readSelection, since = null) {
+  const [from, to] = [since && formatLocal(since), null].map((value) =>
+    h("input", { type: "datetime-local", step: 1, value }),
+  );
+  const readTime = (field, extra = 0) =>
+    field.value ? new Date(Date.parse(field.value) + extra).toISOString() : undefined;
+  const period = h("div.columns", renderField("Stored from (optional)", from), renderField("Until (optional)", to));
+  const dialog = openDialog(
+    title,
+    createForm([h("h2", title), content, period], h("button.main", "Preview"), () => {
+      // The field has whole seconds, and an author may write many times in one.
+      const untouched = since && Date.parse(from.value) === Date.parse(formatLocal(since));
+      return showPreview(dialog, {
+        ...readSelection(),
+        since: untouched ? since : readTime(from),
+        until: readTime(to, 999),
+      });
+    }),
+  );
+}
+
+async function showPreview(dialog, selection) {
+  const plan = await request("undo/preview", { method: "POST", body: selection });
+  const count = plan.changes.length;
+  const content = [
+    h("h2", "Preview"),
+    h(
+      "p",
+      count
+        ? "Nothing has changed yet. An undo erases nothing at once, and can be reversed within the grace period."
+        : "There is nothing to undo.",
+    ),
+    Object.entries(ACTIONS).map(([action, title]) =>
+      renderItems(
+        title,
+        plan.changes.filter((change) => change.action === action),
+      ),
+    ),
+    renderLeftovers(plan),
+  ];
+  fill(
+    dialog,
+    createForm(content, h("button.main", { disabled: !count }, `Apply ${plural(count, "change")}`), async () => {
+      const done = await request("undo", { method: "POST", body: { ...selection, until: plan.until } });
+      const reverse = (event) =>
+        showPreview(dialog, { of: done.id, user: selection.user }).catch((error) =>
+          event.target.after(renderError(error)),
+        );
+      showResult(
+        dialog,
+        selection.of ? "Reversed" : "Undone",
+        h("p", { role: "status" }, `${plural(done.changes.length, "change")} applied.`),
+        renderLeftovers(done),
+        !selection.of &&
+          h(
+            "div.goes",
+            h("div", h("button", { onclick: reverse }, "Reverse this undo…")),
+            h("p.quiet.small", "Or later: ", h("code", `mnemolog undo --of ${done.id}`)),
+          ),
+      );
+    }),
+  );
+}
+
+function renderLeftovers({ conflicts, answers, warnings }) {
+  return [
+    renderItems("Conflicts, which stay as they are", conflicts),
+    renderSection(`Answers that were given any of this: ${answers.length}`, answers.map(renderQuote)),
+    warnings.map((warning) => h("p.note.then", "Note: ", userText(warning))),
+  ];
+}
+
+function renderItems(title, items) {
+  return renderSection(
+    `${title}: ${items.length}`,
+    items.map(({ text, before, user, reason }) =>
+      h(
+        "li.hit",
+        before ? renderDiff(before, text) : userText(text),
+        " ",
+        h("span.chip", userText(user)),
+        " ",
+        reason && h("span.chip.then", CONFLICTS[reason]),
+      ),
+    ),
+  );
+}

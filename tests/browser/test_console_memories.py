@@ -1,0 +1,273 @@
+"""Editing, searching, explaining and undoing in the console, judged by what a program sees afterwards."""
+
+import asyncio
+import os
+import re
+import subprocess
+import sys
+from datetime import UTC, datetime
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.integrations.openai_agents import MnemologSession
+from tests.browser.house import House
+from tests.models import serving
+
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+MARKUP = "<img src=x>"
+
+
+@pytest.fixture(scope="module")
+def house(browser, tmp_path_factory):
+    del browser
+    with serving() as model:
+        settings = {"usage": "queries", "extract_url": model.reset().url, "extract_model": "notes"}
+        with House(tmp_path_factory.mktemp("learning"), **settings) as running:
+            yield running
+
+
+@pytest.fixture(scope="module")
+def token(house):
+    return house.token(name="support-bot")
+
+
+@pytest.fixture
+def memory(house, token):
+    with Memory(house.server.url, token=token) as client:
+        yield client
+
+
+@pytest.fixture
+def tab(browser, house):
+    tab = browser.tab(house.link())
+    tab.see("Sign out")
+    yield tab
+    assert tab.troubles() == []
+    assert not [url for url in tab.asked() if url.endswith("/x")], "a text was taken for markup"
+    tab.ask("Page.close")
+
+
+def visit(tab, place):
+    """Open a screen, and wait until its history is there."""
+    tab.eval(f"document.querySelector('main').replaceChildren(), location.hash = '#/{place}'")
+    tab.until("document.querySelector('h1') && !document.querySelector('progress')")
+
+
+def sign_in(tab, token):
+    tab.click("Sign out")
+    tab.see("Sign in to mnemolog")
+    tab.write(token)
+    tab.key("Enter")
+    tab.see("Add memory…")
+
+
+def search(tab, query):
+    tab.key("/")
+    tab.write(query)
+    tab.key("Enter")
+
+
+def read_pane(tab, text):
+    tab.see(text)
+    return tab.eval("document.querySelector('aside').innerText")
+
+
+def list_texts(memory, user, **options):
+    return [entry.text for entry in memory.list(user=user, **options)]
+
+
+def learn_move(memory, user):
+    for city in ("Berlin", "Lisbon"):
+        talk = memory.conversation(city, user=user)
+        talk.add("user", f"I live in {city} {MARKUP}.")
+        talk.learn()
+    talk = memory.conversation("weather", user=user)
+    talk.add("assistant", f"It is sunny {MARKUP}.", given=memory.search("live", user=user))
+
+
+def test_the_link_of_the_first_start_shows_everything(tab, tmp_path):
+    command = [sys.executable, "-m", "mnemolog.runtime.cli", "serve", "--data", tmp_path / "data", "--port", "0"]
+    environment = os.environ | {"MNEMOLOG_MODEL": "hashing"}
+    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as server:
+        try:
+            url, token = next(re.findall(r"=(\S+)", line) for line in server.stdout if "MNEMOLOG_TOKEN" in line)
+            with Memory(url, token=token) as memory:
+                memory.add("Likes tea.", user="newcomer")
+            tab.go(next(line.strip() for line in server.stdout if "#once=" in line))
+            tab.click("newcomer", "[role=row]")
+            tab.see("first-token")
+            assert re.match(r"\d\d:\d\d", tab.until("document.querySelector('.track .day')?.innerText"))
+        finally:
+            server.kill()
+
+
+def test_a_person_adds_corrects_retires_and_restores(tab, house, memory):
+    memory.conversation("hello", user="ada").add("user", "Hello")
+    sign_in(tab, house.token(user="ada"))
+    tab.click("Add memory…")
+    tab.write(f"Likes tea {MARKUP}")
+    tab.click("Save")
+    tab.see("ada\u2019s token")
+    (entry,) = memory.list(user="ada", agent="assistant")
+    memory.conversation("hello", user="ada").delete()
+    tab.click("Correct…")
+    tab.eval("document.querySelector('textarea').select()")
+    tab.write("Likes coffee")
+    memory.update(entry.id, text="Likes water")
+    tab.click("Save")
+    tab.see("just changed this memory to “Likes water”")
+    assert list_texts(memory, "ada") == ["Likes water"]
+    tab.click("Save")
+    tab.see("support-bot")
+    tab.click("Retire", "aside button")
+    tab.see("Retired 1")
+    assert list_texts(memory, "ada") == []
+    visit(tab, "person/ada")
+    tab.click("Retired")
+    tab.click("Likes coffee")
+    tab.click("Restore", "aside button")
+    tab.see("Memories 1")
+    assert list_texts(memory, "ada") == ["Likes coffee"]
+
+
+def test_old_chats_have_titles_and_dates_and_are_searched(tab, memory):
+    talk = memory.conversation("5f0c/1", user="carl", title=f"Bread {MARKUP}")
+    text = "Some notes first. " * 200 + f"My sourdough is flat {MARKUP}"
+    talk.add("user", text, name=f"Carl {MARKUP}", created=datetime(2024, 3, 5, 12, tzinfo=UTC))
+    talk.add("assistant", "Wait longer.", created=datetime(2024, 3, 5, 13, tzinfo=UTC))
+    memory.add("A long story. " * 500, user="carl", agent="travel-planner")
+    visit(tab, "person/carl/assistant/talks")
+    tab.see(f"Bread {MARKUP}")
+    tab.see("Mar 2024")
+    search(tab, "sourdough")
+    tab.click("My sourdough is flat", "a")
+    tab.click("Show all", ".chosen button")
+    tab.see(text)
+    tab.see(f"Carl {MARKUP}")
+    tab.see("Mar 2024")
+    tab.click("Why did it say that?")
+    tab.see("No memories.")
+    visit(tab, "person/carl/assistant")
+    tab.eval("document.querySelector('select').focus()")
+    tab.key("ArrowDown")
+    tab.see("A long story.")
+    assert tab.eval("document.querySelector('.memory').offsetHeight") < 100
+
+
+def test_tools_are_not_shown_as_answers(tab, house, token):
+    items = [
+        {"role": "user", "content": "Where is my order?"},
+        {"type": "function_call", "call_id": "1", "name": "find_order", "arguments": '{"id": 88213}'},
+        {"type": "function_call_output", "call_id": "1", "output": '{"status": "shipped"}'},
+        {"role": "assistant", "content": "It is on its way."},
+    ]
+    asyncio.run(MnemologSession("order", memory=house.server.url, token=token, user="tom").add_items(items))
+    visit(tab, "talk/tom/assistant/order")
+    tab.see("Tool call: find_order")
+    assert (tab.text().count("Why did it say that?"), "{" in tab.text()) == (1, False)
+    tab.click("Tool result")
+    tab.see("shipped")
+
+
+def test_an_answer_shows_its_record_and_what_changed(tab, memory):
+    memory.add("Allergic to peanuts.", user="maria")
+    texts = (f"Loves satay {MARKUP}.", "Eats late.", "Hates olives.")
+    changed, retired, erased = (memory.add(text, user="maria", metadata={"topic": "food"}) for text in texts)
+    talk = memory.conversation("dinner", user="maria")
+    talk.add("user", "Can I eat the peanut satay?")
+    talk.add("assistant", "Yes!", given=memory.search("peanut satay", user="maria", where={"topic": "food"}))
+    memory.update(changed.id, text="Loves curry.")
+    memory.retire(retired.id)
+    memory.delete(erased.id)
+    visit(tab, "talk/maria/assistant/dinner")
+    tab.click("Why did it say that?")
+    pane = read_pane(tab, "Recorded.")
+    for text in (changed.text, "Changed since by support-bot", "curry", "Retired since", "Erased since"):
+        assert text in pane
+    assert not re.search("Allergic|olives", pane)
+    tab.click("All memories at that time")
+    tab.see("Changed since: 2")
+    search(tab, "satay")
+    tab.see("3 results")
+    assert changed.text in tab.eval("document.querySelector('.memory').innerText")
+
+
+def test_a_guess_uses_its_turn_and_no_search_of_an_operator(tab, house, token, memory):
+    memory.add("Allergic to peanuts.", user="nina")
+    talk = memory.conversation("dinner", user="nina")
+    for question in ("Which address?", "Can I eat peanuts?", "Cancel my plan"):
+        talk.add("user", question)
+        memory.search(question, user="nina")
+        talk.add("assistant", "Certainly.")
+    sign_in(tab, token)  # the agent's own
+    visit(tab, "person/nina")
+    search(tab, "88213")
+    tab.see("1 result")
+    visit(tab, "talk/nina/assistant/dinner")
+    tab.press_on("document.querySelectorAll('.turn button')[1]")
+    pane = read_pane(tab, "Reconstructed.")
+    assert re.findall("address|Can I eat|Cancel|88213|Allergic", pane) == ["Can I eat", "Allergic"]
+    tab.go(house.link())
+    tab.see("Changed")
+    usage = "fetch('/console/api/audit/usage?invokerID=nina', { headers: { 'X-Console': '1' } })"
+    tab.until(f"{usage}.then((response) => response.text()).then((text) => text.includes('88213'))")
+    visit(tab, "person/nina/assistant/reads")
+    tab.see("support-bot: 3 searches")
+    (line,) = (line for line in tab.text().splitlines() if "88213" in line)
+    assert "inspection" in line
+
+
+def test_a_learned_memory_shows_its_origin_and_is_erased_with_it(tab, memory):
+    learn_move(memory, "lea")
+    visit(tab, "person/lea")
+    tab.click("Lisbon")
+    pane = read_pane(tab, "Learned from")
+    assert re.search(r"from\s+I live in Lisbon.*Replaces\s+Noted: I live in Berlin.*it\s+It is sunny", pane, re.DOTALL)
+    tab.click("Erase…", "aside button")
+    tab.click("Also erase the", "label")
+    tab.click("Erase it")
+    tab.see("and 1 message can no longer be read")
+    assert list_texts(memory, "lea") == list_texts(memory, "lea", retired=True) == []
+    assert {talk.name for talk in memory.conversations(user="lea")} == {"Berlin", "weather"}
+
+
+def test_a_conversation_is_undone_after_a_preview_and_that_is_reversed(tab, memory):
+    learn_move(memory, "uma")
+    before = list_texts(memory, "uma")
+    visit(tab, "talk/uma/assistant/Lisbon")
+    tab.click("Undo…")
+    tab.click("Preview")
+    tab.see("It is sunny")
+    assert list_texts(memory, "uma") == before
+    tab.click("Apply 3 changes")
+    tab.see("Undone")
+    assert list_texts(memory, "uma") == [f"Noted: I live in Berlin {MARKUP}."]
+    tab.click("Reverse this undo…")
+    tab.click("Apply 3 changes")
+    tab.see("Reversed")
+    assert list_texts(memory, "uma") == before
+    visit(tab, "person/uma/assistant/changes")
+    tab.see("withdrawn by console")
+    tab.click("Undo…")
+    tab.see("Everybody")
+
+
+def test_an_author_is_undone_only_as_far_as_previewed(tab, house, memory):
+    account = memory.add("Account 111.", user="vera")
+    with Memory(house.server.url, token=house.token(name="crm-sync")) as sync:
+        sync.add("Earlier.", user="vera")
+        sync.update(account.id, text="Account 666.")
+        sync.add("Of another person.", user="walt")
+        memory.update(sync.add("Wrong.", user="vera").id, text="Put right.")
+        visit(tab, f"person/vera?id={account.id}")
+        tab.click("Undo…", ".story .changed button")
+        tab.click("Preview")
+        tab.see("Conflicts, which stay as they are: 1")
+        tab.see("tokens revoke crm-sync")
+        sync.add("After the preview.", user="vera")
+    tab.click("Apply 1 change")
+    tab.click("Done")
+    tab.see("3 versions")
+    assert list_texts(memory, "vera") == ["Account 111.", "Earlier.", "Put right.", "After the preview."]
+    assert list_texts(memory, "walt") == ["Of another person."]
