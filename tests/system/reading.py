@@ -36,7 +36,7 @@ def run(source, *arguments, **settings):
 
 @contextlib.contextmanager
 def serving(source, *options, **settings):
-    """Give a client of a server that is ready."""
+    """Give a client of a server that answers reads; `send` waits for its search."""
     port = free_port()
     with (
         running(source, "serve", *options, port=port, **settings) as process,
@@ -50,7 +50,7 @@ def serving(source, *options, **settings):
 
 def _is_ready(http):
     with contextlib.suppress(httpx.TransportError):
-        return http.get("/health/ready").is_success
+        return http.get("/v1/memories").is_success
     return False
 
 

@@ -22,14 +22,16 @@ def release(request, tmp_path_factory):
     archive = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, check=False)
     if archive.returncode:
         pytest.skip(f"this checkout lacks the commit {request.param}")
-    source = tmp_path_factory.mktemp("release")
+    source = tmp_path_factory.mktemp(request.param)
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(source, filter="data")
     return source
 
 
-def record_answers(http):
-    lasting = [read for read in list_reads(**store_ann(http)) if "changes" not in read[1] and "preview" not in read[1]]
+def record_answers(http, release):
+    # The first two change with time. The first release's search needs a package that is no longer installed.
+    left_out = ["changes", "preview", *(["search"] if release.name.startswith("fd3f048") else [])]
+    lasting = [read for read in list_reads(**store_ann(http)) if not any(word in read[1] for word in left_out)]
     responses = [(read, send(http, *read)) for read in lasting]
     answers = [(read, response.json()) for read, response in responses if response.is_success]
     assert len(answers) > 15
@@ -58,7 +60,7 @@ def test_a_folder_is_upgraded_by_whatever_opens_it(release, tmp_path):
     with serving(release, "--no-auth", data=data) as http:
         with running(None, *people, data=data) as early:
             assert early.wait() == 1, "the views of a running server are left alone"
-        answers = record_answers(http)
+        answers = record_answers(http, release)
     assert "ann" in run(None, *people, data=shutil.copytree(data, tmp_path / "copy", ignore=lambda *_: ["vectors"]))
     with serving(None, "--no-auth", data=data) as http:
         check_answers(http, answers)
@@ -79,7 +81,7 @@ def test_redis_is_upgraded_by_projectors_or_by_a_rebuild(release, rebuild, kafka
     settings |= {"topic_prefix": f"t{uuid.uuid4().hex[:8]}.", "data": tmp_path}
     run(release, "topics", "create", **settings)
     with running(release, "worker", "all", **settings), serving(release, "--no-auth", **settings) as http:
-        answers = record_answers(http)
+        answers = record_answers(http, release)
     with redis.Redis.from_url(server.url) as client:
         assert {client.type(key) for key in client.keys("*}:r:*")} == {b"hash"}
         run(None, "topics", "create", **settings)
