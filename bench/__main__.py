@@ -1,6 +1,6 @@
-"""`make bench`: measure this machine, print and store the figures, and write the page that shows them.
+"""`make bench`: measure this machine, print and store the figures, and update the tables of `docs/speed.md`.
 
-        python -m bench [PART…] [--large] [--note TEXT]      the usual parts, also the large ones, or only these
+        python -m bench [PART…] [--large] [--sizes N…] [--note TEXT]
 
 Compare ratios, not absolute figures: machines differ, and other programs use them, too. Each figure has a reference
 that was measured in the same run. Parts that are not measured keep their earlier figures and machine.
@@ -17,6 +17,7 @@ import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -27,13 +28,15 @@ from bench.core import core
 from bench.kafka import kafka
 from bench.kafka_scale import kafka_scale
 from bench.large import large
-from bench.peers import peers
+from bench.peers import SIZES, compare_peers
 from bench.people import people
 from bench.publishing import publishing
 from bench.qdrant import qdrant
 from bench.redis_store import redis_store
 from bench.relevance.measure import relevance
+from bench.rounds import CLOCKS
 from bench.search import search
+from bench.systems import HITS
 from mnemolog.runtime.process import setup
 from tests import servers_redis
 
@@ -49,7 +52,6 @@ def _redis(_: Path) -> Mapping[str, float]:
 
 
 PARTS: Mapping[str, Callable[[Path], Mapping[str, float]]] = {
-    "peers": peers,
     "core": core,
     "appends": appends,
     "search": search,
@@ -65,8 +67,8 @@ PARTS: Mapping[str, Callable[[Path], Mapping[str, float]]] = {
 }
 _LARGE = {"large", "people", "kafka-large"}
 """These use a million facts each: about an hour on two cores."""
-_NAMED = {"peers", "qdrant"}
-"""These need a server that the machine may not have, or install other products."""
+_NAMED = {"qdrant"}
+"""This needs a server that the machine may not have."""
 
 
 def main() -> int:
@@ -76,23 +78,35 @@ def main() -> int:
         "parts",
         nargs="*",
         metavar="PART",
-        help=f"which: {', '.join(PARTS)} (default: all but peers, qdrant and the large ones)",
+        help=f"which: peers, {', '.join(PARTS)} (default: all but peers, qdrant and the large ones)",
     )
     parser.add_argument("--large", action="store_true", help="with a million facts, too")
+    parser.add_argument("--sizes", nargs="+", type=int, default=SIZES, metavar="N", help="memories, for peers")
     parser.add_argument("--note", help="what else readers should know of this machine or its servers")
     options = parser.parse_args()
-    if unknown := set(options.parts) - PARTS.keys():
-        parser.error(f"there is no part named {', '.join(sorted(unknown))}; there are {', '.join(PARTS)}")
+    if unknown := set(options.parts) - {"peers", *PARTS}:
+        parser.error(f"there is no part named {', '.join(sorted(unknown))}; there are peers, {', '.join(PARTS)}")
+    if min(options.sizes) < HITS:
+        parser.error(f"--sizes: a search needs at least {HITS} memories")
     setup.set_up()
     usual = PARTS.keys() - _NAMED - (set() if options.large else _LARGE)
+    runs: dict[str, Callable[[Path], Mapping[str, Any]]] = {}
     for part in options.parts or [part for part in PARTS if part in usual]:
+        if part == "peers":
+            runs |= {f"peers-{size}": partial(compare_peers, size) for size in options.sizes}
+        else:
+            runs[part] = PARTS[part]
+    for part, measure in runs.items():
         here = machine() | ({"note": options.note} if options.note else {})
         with tempfile.TemporaryDirectory(prefix="mnemolog-bench-") as folder, _environment():
-            figures = PARTS[part](Path(folder) / part)
-        sys.stdout.write(f"{part}\n" + "".join(f"  {name:<62} {value:,}\n" for name, value in figures.items()))
+            figures = measure(Path(folder) / part)
+        result = {"machine": here, "figures": dict(figures)}
+        _keep(part, result)
+        if part in PARTS:
+            sys.stdout.write(f"{part}\n" + "".join(f"  {name:<62} {value:,}\n" for name, value in figures.items()))
+        else:
+            sys.stdout.writelines(f"{page.format_peers({part: result}, clock)}\n" for clock in CLOCKS)
         sys.stdout.flush()
-        _keep(part, {"machine": here, "figures": dict(figures)})
-    page.write(RESULTS)
     return 0
 
 
@@ -110,8 +124,8 @@ def _environment() -> Iterator[None]:
 def _keep(part: str, result: Mapping[str, Any]) -> None:
     kept = json.loads(RESULTS.read_bytes()) if RESULTS.exists() else {}
     kept[part] = result
-    ordered = {name: kept[name] for name in PARTS if name in kept}
-    RESULTS.write_text(json.dumps(ordered, indent=2, ensure_ascii=False) + "\n")
+    RESULTS.write_text(json.dumps(kept, indent=2, ensure_ascii=False) + "\n", "utf-8")
+    page.PAGE.write_text(page.update_tables(page.PAGE.read_text("utf-8"), kept), "utf-8")
 
 
 def machine() -> dict[str, str | int | float | None]:

@@ -2,19 +2,42 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import random
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
 
 from bench.core import record_of
+from bench.relevance.sets import SETS, memories
+from mnemolog.domain.aggregates.memory import AddMemory, NewMemory, Owner
+from mnemolog.domain.ports.storage import Embedder, Point, Scope
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
+from mnemolog.domain.values.streams import own_id
+from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.sequencer.loop import Sequencing
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
+
+TENANT, AGENT = "bench", "assistant"
+_BATCH = 1_000
+_TOPICS = 10
+_WORDS = [word for name in SETS for one in memories(name) if one.asked for word in one.text.split()]
+
+
+class Batch(NamedTuple):
+    """Memories: whose they are, their texts and their vectors."""
+
+    users: list[str]
+    texts: list[str]
+    vectors: NDArray[np.float32]
 
 
 class Filling:
@@ -51,3 +74,38 @@ async def filling(folder: Folder) -> AsyncIterator[Filling]:
     connection.close()
     await log.scrub()
     await log.close()
+
+
+def sentences(count: int, seed: int) -> list[str]:
+    """Return different texts of about 15 words, always the same for the same seed."""
+    draws = random.Random(seed)
+    return [f"{' '.join(draws.choices(_WORDS, k=14))} {seed} {n}" for n in range(count)]
+
+
+def make_batches(embedder: Embedder, size: int, name_person: Callable[[int], str]) -> Iterator[Batch]:
+    """Yield `size` memories with random vectors close to those of real texts, which saves embedding them."""
+    draws, seeds = np.random.default_rng(0), np.asarray(embedder.embed(sentences(200, seed=0)))
+    for start in range(0, size, _BATCH):
+        users = [name_person(number) for number in range(start, min(start + _BATCH, size))]
+        near = seeds[draws.integers(0, len(seeds), len(users))]
+        rows = near + 0.05 * draws.normal(size=near.shape)
+        rows /= np.linalg.norm(rows, axis=1, keepdims=True)
+        yield Batch(users, sentences(len(users), seed=start + 1), rows.astype(np.float32))
+
+
+async def fill_memories(folder: Folder, embedder: Embedder, batches: Iterable[Batch]) -> None:
+    """Store and index memories as a server would."""
+    async with filling(folder) as filled:
+        index = EdgeVectors.open(folder.vectors, model=embedder.model, dimension=embedder.dimension)
+        for users, texts, vectors in batches:
+            parts = [NewMemory(content=text, metadata={"topic": n % _TOPICS}) for n, text in enumerate(texts)]
+            owned = zip(users, parts, strict=True)
+            facts = await filled.decided(
+                *(AddMemory(target=Owner(agent=AGENT, invoker=user), parts=(part,)) for user, part in owned)
+            )
+            points = [
+                Point(own_id(fact.headers["stream"]), 0, Scope(TENANT, AGENT, user), vector)
+                for fact, user, vector in zip(facts, users, vectors, strict=True)
+            ]
+            await index.apply(0, points, [], await filled.log.end(0))
+        await index.close()

@@ -1,4 +1,4 @@
-"""Compare mnemolog with what people would use instead: chromadb, mem0, and the stores of LangGraph, OpenAI and Google.
+"""Compare mnemolog with what people would use instead: chromadb, mem0 and OpenAI's SQLiteSession.
 
 They are installed beside the project's own packages, in `.venv/peers`, because some of them need other versions of the
 same libraries.
@@ -7,46 +7,21 @@ same libraries.
 from __future__ import annotations
 
 import json
-import statistics
 import subprocess
 import sys
-from collections.abc import Mapping
 from pathlib import Path
 
+from bench.rounds import Figures
+
 _ROOT = Path(__file__).resolve().parents[1]
-PACKAGES = (
-    "chromadb==1.5.9",
-    "google-adk[db]==2.17.1",
-    "langgraph-checkpoint==4.4.1",
-    "mem0ai==2.2.1",
-    "openai-agents==0.28.0",
-)
-OURS = ("mnemolog, HTTP", "mnemolog, in the process")
-COLUMNS = {"added": "memories/s until found", "searched": "search, p50 ms", "said": "messages/s"}
-_LESS_IS_BETTER = {"searched"}
+PACKAGES = ("chromadb==1.5.9", "mem0ai==2.2.1", "openai-agents==0.28.0")
+SIZES = (1_000, 10_000, 100_000)
 
 
-def peers(path: Path) -> dict[str, float]:
-    """Return each system's median over all rounds, and how many times as fast mnemolog is in the median round."""
-    python = install_peers()
-    run = [str(python), "-m", "bench.side_by_side", str(path)]
-    rounds = json.loads(subprocess.run(run, cwd=_ROOT, check=True, stdout=subprocess.PIPE).stdout)  # noqa: S603 -- our own
-    return {
-        f"{COLUMNS[what]}: {name}": value
-        for what, systems in rounds.items()
-        for name, value in compared(systems, less_is_better=what in _LESS_IS_BETTER).items()
-    }
-
-
-def compared(systems: Mapping[str, list[float]], *, less_is_better: bool) -> dict[str, float]:
-    """Return the medians of all systems, and the median ratio of ours to each of the others."""
-    found = {name: round(statistics.median(values), 1) for name, values in systems.items()}
-    for ours in OURS:
-        for name in [name for name in systems if name not in OURS]:
-            pairs = zip(systems[ours], systems[name], strict=True)
-            ratio = statistics.median(b / a if less_is_better else a / b for a, b in pairs)
-            found[f"{ours}, times as fast as {name}"] = round(ratio, 2)
-    return found
+def compare_peers(size: int, path: Path) -> dict[str, Figures]:
+    """Return the figures for so many memories, by the number of people who have them."""
+    command = [str(install_peers()), "-m", "bench.side_by_side", str(path), str(size)]
+    return dict(json.loads(subprocess.check_output(command, cwd=_ROOT)))  # noqa: S603 -- our own
 
 
 def install_peers() -> Path:

@@ -15,15 +15,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 from bench.core import resident
-from bench.filling import filling
-from bench.search import sentences
+from bench.filling import AGENT, TENANT, filling, sentences
 from mnemolog import Memory
 from mnemolog.domain.aggregates.memory import AddMemory, NewMemory, Owner
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
 
 MEMORIES, OF_ONE, PEOPLE = 1_000_000, 100_000, 10_000
-_AGENT, _TENANT = "assistant", "bench"
 _AT_ONCE = 500
 _ROUNDS = 30
 _TOPICS = 10
@@ -39,7 +37,7 @@ def people(path: Path) -> dict[str, float]:
         "memories added per second": round(MEMORIES / (time.perf_counter() - start)),
         "log, views and state on disk, bytes a memory": round(folder.database.stat().st_size / MEMORIES),
     }
-    token = run_json("tokens", "create", "--tenant", _TENANT, "--data", str(path))["token"]
+    token = run_json("tokens", "create", "--tenant", TENANT, "--data", str(path))["token"]
     server = ServerProcess(path).wait_ready()
     try:
         with Memory(server.url, token=token) as memory:
@@ -111,5 +109,5 @@ async def _fill(folder: Folder) -> None:
             for number, text in enumerate(sentences(_AT_ONCE, seed=start), start):
                 whose = "ann" if number < OF_ONE else f"person {number % PEOPLE}"
                 new = NewMemory(content=text, metadata={"topic": number // PEOPLE % _TOPICS})
-                commands.append(AddMemory(target=Owner(agent=_AGENT, invoker=whose), parts=(new,)))
+                commands.append(AddMemory(target=Owner(agent=AGENT, invoker=whose), parts=(new,)))
             await filled.decided(*commands)

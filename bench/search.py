@@ -10,7 +10,6 @@ import asyncio
 import itertools
 import json
 import os
-import random
 import statistics
 import threading
 import time
@@ -24,22 +23,19 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bench.core import resident
-from bench.filling import filling
+from bench.filling import AGENT, TENANT, fill_memories, make_batches, sentences
 from bench.line import Line
-from bench.relevance.sets import SETS, memories
 from mnemolog import Memory
-from mnemolog.domain.aggregates.memory import AddMemory, NewMemory, Owner
-from mnemolog.domain.ports.storage import Embedder, Point, Scope
-from mnemolog.domain.values.streams import own_id
-from mnemolog.projections.edge_index.index import EdgeVectors
+from mnemolog.domain.ports.storage import Embedder
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
+from mnemolog.runtime.process.setup import silence
 from mnemolog.runtime.search.model import users_models
 
-_TENANT, _AGENT, _INVOKER = "bench", "a", "i"
+_INVOKER = "i"
 _SIZES = (10_000, 100_000)
 _QUERIES = 150
 _EARLY = 20
@@ -49,9 +45,6 @@ _CLIENTS = 8
 _EACH = 40
 _ROUNDS = 3
 _ADDED = {1: 300, 16: 960}
-_BATCH = 1_000
-_TOPICS = 10
-_WORDS = [word for name in SETS for one in memories(name) if one.asked for word in one.text.split()]
 
 
 def search(path: Path, sizes: Sequence[int] = _SIZES) -> dict[str, float]:
@@ -60,12 +53,13 @@ def search(path: Path, sizes: Sequence[int] = _SIZES) -> dict[str, float]:
     # Here, a search marks the end of indexing, which may take long on a busy machine.
     os.environ |= {"MNEMOLOG_MODEL": DEFAULT_MODEL, "MNEMOLOG_MODELS": str(models), "MNEMOLOG_SEARCH_WAIT": "300"}
     run("models", "export", "--models", str(models))
+    silence()
     embedder = OnnxEmbedder(folder_for(DEFAULT_MODEL, models))
     found: dict[str, float] = {}
     for size in sizes:
         data = path / str(size)
         data.mkdir(parents=True)
-        asyncio.run(_fill(Folder(data / "data"), size, embedder))
+        asyncio.run(fill_memories(Folder(data / "data"), embedder, make_batches(embedder, size, lambda _: _INVOKER)))
         started = time.perf_counter()
         server = ServerProcess(data / "data").wait_ready()
         found[f"{size:,} memories: start until ready, s"] = round(time.perf_counter() - started, 2)
@@ -79,26 +73,6 @@ def search(path: Path, sizes: Sequence[int] = _SIZES) -> dict[str, float]:
         finally:
             server.stop()
     return found
-
-
-async def _fill(folder: Folder, size: int, embedder: Embedder) -> None:
-    """Store memories of one owner as a server would, but with random vectors close to those of real texts."""
-    vectors = EdgeVectors.open(folder.vectors, model=embedder.model, dimension=embedder.dimension)
-    scope, draws = Scope(_TENANT, _AGENT, _INVOKER), np.random.default_rng(0)
-    seeds = np.asarray(embedder.embed(sentences(200, seed=0)))
-    target = Owner(agent=_AGENT, invoker=_INVOKER)
-    async with filling(folder) as filled:
-        for start in range(0, size, _BATCH):
-            texts = enumerate(sentences(_BATCH, seed=start + 1))
-            said = [NewMemory(content=text, metadata={"topic": n % _TOPICS}) for n, text in texts]
-            facts = await filled.decided(*(AddMemory(target=target, parts=(one,)) for one in said))
-            ids = [own_id(fact.headers["stream"]) for fact in facts]
-            near = seeds[draws.integers(0, len(seeds), len(ids))]
-            rows = near + 0.05 * draws.normal(size=near.shape)
-            rows = (rows / np.linalg.norm(rows, axis=1, keepdims=True)).astype(np.float32)
-            points: list[Any] = [Point(key, 0, scope, row) for key, row in zip(ids, rows, strict=True)]
-            await vectors.apply(0, points, [], await filled.log.end(0))
-    await vectors.close()
 
 
 # ---- searching -------------------------------------------------------------------------------------------------------
@@ -164,7 +138,7 @@ def _adding(server: ServerProcess, client: _Client, embedder: Embedder) -> dict[
         found |= _rates(
             "1 client" if clients == 1 else f"{clients} clients", count, 1_000 * clients, embedder, one_by_one
         )
-    made = run_json("tokens", "create", "--tenant", _TENANT, "--data", str(server.data))
+    made = run_json("tokens", "create", "--tenant", TENANT, "--data", str(server.data))
     with Memory(server.url, token=made["token"]) as memory:
         found |= _rates("`add_many`", max(_ADDED.values()), 50_000, embedder, partial(_until_all_found, memory))
     return found
@@ -223,12 +197,6 @@ def _rate(workers: int, items: Sequence[str], work: Callable[[], Callable[[str],
     return len(items) / (time.perf_counter() - start)
 
 
-def sentences(count: int, seed: int) -> list[str]:
-    """Return different texts of about 15 words, always the same for the same seed."""
-    draws = random.Random(seed)
-    return [f"{' '.join(draws.choices(_WORDS, k=14))} {seed} {n}" for n in range(count)]
-
-
 def _seconds(work: Callable[[], object]) -> float:
     start = time.perf_counter()
     work()
@@ -243,7 +211,7 @@ def _ms(seconds: float) -> float:
 
 
 def _client(server: ServerProcess) -> _Client:
-    made = run_json("clients", "create", "--tenant", _TENANT, "--data", str(server.data))
+    made = run_json("clients", "create", "--tenant", TENANT, "--data", str(server.data))
     form = {"grant_type": "client_credentials", "client_id": made["id"], "client_secret": made["secret"]}
     line = Line(server.url, "")
     answered = line.ask(line.request("POST", "/oauth/token", urllib.parse.urlencode(form)))
@@ -270,8 +238,8 @@ class _Client:
 
     def search_where(self, text: str, where: dict[str, Any]) -> None:
         """Search by meaning and words among the memories that meet a condition."""
-        body = {"agent": _AGENT, "user": self._invoker, "query": text, "where": where}
+        body = {"agent": AGENT, "user": self._invoker, "query": text, "where": where}
         assert self._line.json("POST", "/memories/search", body)["items"]
 
     def _post(self, path: str, body: dict[str, Any]) -> Any:
-        return self._line.json("POST", path, {"agentID": _AGENT, "invokerID": self._invoker, **body})
+        return self._line.json("POST", path, {"agentID": AGENT, "invokerID": self._invoker, **body})

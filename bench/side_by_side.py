@@ -1,250 +1,167 @@
-"""The same work through mnemolog and through what people would use instead, in turn, in one process.
+"""The same work through mnemolog and its peers, in turn, in one process. `bench.peers` runs it with their packages.
 
-`bench.peers` runs this with Python packages of its own. Every system gets the same texts and the same embedding model,
-and keeps its data in files as durably as it can; LangGraph's store alone keeps it in memory. A round gives each system
-its turn; the order changes from round to round, so that a busy moment of the machine disturbs all of them alike.
+A round gives each system one turn with the same texts. The order changes from round to round, so that a busy moment of
+the machine disturbs all alike. The first round warms up and is not counted.
 """
 
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
-import os
-import statistics
+import shutil
+import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
+from bench.core import resident
+from bench.filling import fill_memories, make_batches, sentences
 from bench.relevance.sets import memories
-from mnemolog import Memory
+from bench.rounds import Cost, Figures, run_rounds, time_work
+from bench.systems import HITS, OURS, ChromaPeer, Mem0Peer, Mnemolog, Remembering
 from mnemolog.domain.ports.storage import Embedder
-from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
-from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
-from mnemolog.runtime.process.server_process import ServerProcess
-from mnemolog.runtime.search.model import users_models
+from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.search.model import load_embedder, users_models
+from mnemolog.runtime.settings.settings import Settings
 
-_ROUNDS = 10
-_ADDED, _SEARCHED, _SAID = 40, 10, 50
-"""Memories, searches and chat messages in a round."""
-_USERS = 5
-_FIRST = 10
-
-
-class Remembering(Protocol):
-    """Stores memories and finds them by meaning."""
-
-    def add(self, text: str, user: str) -> None:
-        """Store a memory durably."""
-        ...
-
-    def search(self, query: str, user: str) -> Sequence[str]:
-        """Return the ten most similar memories of a user."""
-        ...
+_PER_PERSON = 100
+_ROUNDS, _OPENINGS = 5, 3
+_SEARCHES, _SINGLE, _BATCH, _MESSAGES = 8, 10, 64, 50
+"""Calls or texts in a turn."""
+_HISTORY, _LAST = 1_000, 20
+_MEM0_MOST = 1_000
+"""Its default store, Qdrant's local mode, is meant for small collections."""
+_MESSAGE = "The printer on the second floor is out of paper again; who has the keys?"
+_QUESTIONS = [question for one in memories("tuning") for question in one.asked]
 
 
-class _Mnemolog:
-    def __init__(self, memory: Memory) -> None:
-        self._memory = memory
+class Comparison:
+    """The stores with `size` memories of so many people."""
 
-    def add(self, text: str, user: str) -> None:
-        self._memory.add(text, user=user)
+    def __init__(self, path: Path, embedder: Embedder, size: int, people: int) -> None:
+        self._path, self._embedder, self._size, self._people = path, embedder, size, people
 
-    def search(self, query: str, user: str) -> Sequence[str]:
-        while (found := self._memory.search(query, user=user, mode="meaning")).missing:
-            pass
-        return [hit.text for hit in found]
+    def measure(self) -> Figures:
+        """Fill the stores and measure them. Writes come last, because they change the size."""
+        batches = list(make_batches(self._embedder, self._size, self._name_person))
+        asyncio.run(fill_memories(Folder(self._path / OURS), self._embedder, batches))
+        with closing(self._open_chroma()) as chroma:
+            for batch in batches:
+                chroma.insert(*batch)
+        names = (OURS, "chromadb")
+        figures = {
+            "disk": {name: {"MiB": _measure_disk(self._path / name)} for name in names},
+            "open": run_rounds({name: partial(self._time_opening, name) for name in names}, _OPENINGS),
+        }
+        with ExitStack() as stack:
+            ours = stack.enter_context(closing(Mnemolog(self._path / OURS)))
+            chroma = stack.enter_context(closing(self._open_chroma()))
+            systems: dict[str, Remembering] = {OURS: ours, "chromadb": chroma}
+            if self._size <= _MEM0_MOST:
+                systems["mem0"] = mem0 = stack.enter_context(closing(Mem0Peer(self._path, self._embedder)))
+                for batch in batches:
+                    mem0.insert(*batch)
+            gc.freeze()  # or one system's turn would pay for a look at all the others' objects
+            stack.callback(gc.unfreeze)
+            searches: dict[str, Any] = {name: system.search for name, system in systems.items()}
+            if self._people == 1:
+                searches["chromadb with a filter"] = partial(chroma.search, filtered=True)
+            figures["search"] = _compare(self._search, searches, _SEARCHES)
+            figures["add"] = _compare(self._add, systems, _SINGLE)
+            figures["batch"] = _compare(self._add_batch, {name: systems[name] for name in names}, _BATCH)
+            figures["messages"], figures["append"] = _compare_messages(ours, self._path / "session.db")
+        return figures
 
+    def _name_person(self, number: int) -> str:
+        return f"person-{number % self._people}"
 
-def _vectors(embedder: Embedder, texts: Sequence[str]) -> list[list[float]]:
-    """Return vectors as lists of Python's numbers, as the others want them."""
-    return [list(map(float, vector)) for vector in embedder.embed(texts)]
+    def _open_chroma(self) -> ChromaPeer:
+        return ChromaPeer(self._path / "chromadb", self._embedder, filtered=self._people > 1)
 
+    def _time_opening(self, name: str, round_: int) -> Cost:
+        """Return what a new program has spent when it has its first hits."""
+        model = folder_for(Settings().model, users_models())
+        arguments = (name, self._path / name, model, self._name_person(round_), self._people)
+        command, begun = [sys.executable, "-m", "bench.systems", *map(str, arguments)], time.perf_counter()
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:  # noqa: S603
+            assert program.stdout
+            cpu = float(program.stdout.readline())
+            return {"cpu": cpu * 1e3, "wall": (time.perf_counter() - begun) * 1e3, "MiB": resident(program.pid)}
 
-class Mem0Peer:
-    """mem0 without a language model."""
+    def _search(self, search: Callable[[str, str], list[str]], round_: int) -> None:
+        for number in range(round_ * _SEARCHES, (round_ + 1) * _SEARCHES):
+            assert len(search(_QUESTIONS[number % len(_QUESTIONS)], self._name_person(number))) == HITS
 
-    def __init__(self, folder: Path, embedder: Embedder) -> None:
-        from mem0 import Memory as Mem0
+    def _add(self, system: Remembering, round_: int) -> None:
+        texts, user = sentences(_SINGLE, seed=5_000 + round_), self._name_person(round_)
+        for text in texts:
+            system.add(text, user)
+        _find_last(system, texts, user)
 
-        class Model:
-            def embed(self, text: str, *_: object, **__: object) -> list[float]:
-                return _vectors(embedder, [text])[0]
-
-            def embed_batch(self, texts: list[str], *_: object, **__: object) -> list[list[float]]:
-                return _vectors(embedder, texts)
-
-        store = {"path": str(folder / "vectors"), "on_disk": True, "embedding_model_dims": embedder.dimension}
-        self._memory = Mem0.from_config(
-            {
-                "vector_store": {"provider": "qdrant", "config": store},
-                "history_db_path": str(folder / "history.db"),
-            }
-        )
-        self._memory.embedding_model = Model()
-
-    def add(self, text: str, user: str) -> None:
-        """Store a text."""
-        self._memory.add(text, user_id=user, infer=False)
-
-    def search(self, query: str, user: str) -> Sequence[str]:
-        """Return the first ten texts."""
-        found = self._memory.search(query, top_k=_FIRST, filters={"user_id": user}, threshold=0.0)
-        return [one["memory"] for one in found["results"]]
-
-
-class ChromaPeer:
-    """A collection of chromadb."""
-
-    def __init__(self, folder: Path, embedder: Embedder) -> None:
-        import chromadb
-
-        client = chromadb.PersistentClient(str(folder), chromadb.Settings(anonymized_telemetry=False))
-        self._embedder = embedder
-        self._memories = client.create_collection("memories", embedding_function=None)
-        self._count = 0
-
-    def add(self, text: str, user: str) -> None:
-        """Store a text."""
-        self._count += 1
-        vectors: Any = self._embedder.embed([text])
-        self._memories.add(str(self._count), vectors, {"user": user}, text)
-
-    def search(self, query: str, user: str) -> Sequence[str]:
-        """Return the first ten texts."""
-        vectors: Any = self._embedder.embed([query])
-        found = self._memories.query(vectors, n_results=_FIRST, where={"user": user})["documents"] or [[]]
-        return list(found[0])
+    def _add_batch(self, system: Mnemolog | ChromaPeer, round_: int) -> None:
+        texts, user = sentences(_BATCH, seed=6_000 + round_), self._name_person(round_)
+        system.add_many(texts, user)
+        _find_last(system, texts, user)
 
 
-class _LangGraph:
-    """Keeps nothing on disk. The store that does needs an extension of SQLite that not every Python can load."""
-
-    def __init__(self, embedder: Embedder) -> None:
-        from langgraph.store.memory import InMemoryStore
-
-        embed = partial(_vectors, embedder)
-        self._store = InMemoryStore(index={"dims": embedder.dimension, "embed": embed, "fields": ["text"]})
-        self._count = 0
-
-    def add(self, text: str, user: str) -> None:
-        self._count += 1
-        self._store.put(("memories", user), str(self._count), {"text": text})
-
-    def search(self, query: str, user: str) -> Sequence[str]:
-        return [one.value["text"] for one in self._store.search(("memories", user), query=query, limit=_FIRST)]
+def _find_last(system: Remembering, texts: list[str], user: str) -> None:
+    hits = system.search(texts[-1], user)
+    assert texts[-1] in hits or isinstance(system, ChromaPeer)  # whose search is approximate
 
 
-Say = Callable[[str], object]
-"""Appends a message to a conversation, durably."""
+def _compare(work: Callable[[Any, int], object], systems: Mapping[str, Any], items: int) -> dict[str, Cost]:
+    """Return each system's cost for one of the `items` that `work` does in a turn."""
+    return run_rounds({name: partial(time_work, partial(work, one), items) for name, one in systems.items()}, _ROUNDS)
 
 
-def _openai(folder: Path, stack: ExitStack, loop: asyncio.AbstractEventLoop) -> Say:
+def _compare_messages(ours: Mnemolog, database: Path) -> tuple[dict[str, Cost], dict[str, Cost]]:
+    """Return the costs of reading the last messages of a long conversation, and of appending one."""
     from agents import SQLiteSession
 
-    session = stack.enter_context(closing(SQLiteSession("talk", folder / "session.db")))
-    return lambda text: loop.run_until_complete(session.add_items([{"role": "user", "content": text}]))
+    talk = ours.memory.conversation("talk", user="person-0")
+    items: list[Any] = [{"role": "user", "content": _MESSAGE}]
+
+    async def repeat(call: Callable[[], Any]) -> None:
+        for _ in range(_MESSAGES):
+            await call()
+
+    with closing(SQLiteSession("talk", database)) as session, asyncio.Runner() as runner:
+
+        def compare(own: Callable[[], object], peer: Callable[[], Any]) -> dict[str, Cost]:
+            turns = {OURS: lambda: [own() for _ in range(_MESSAGES)], "SQLiteSession": lambda: runner.run(repeat(peer))}
+            return _compare(lambda turn, _: turn(), turns, _MESSAGES)
+
+        talk.add_many([{"role": "user", "text": _MESSAGE}] * _HISTORY)
+        runner.run(session.add_items(items * _HISTORY))
+        assert len(talk.messages(last=_LAST)) == len(runner.run(session.get_items(_LAST))) == _LAST
+        return (
+            compare(partial(talk.messages, last=_LAST), partial(session.get_items, _LAST)),
+            compare(partial(talk.add, "user", _MESSAGE), partial(session.add_items, items)),
+        )
 
 
-def _adk(folder: Path, loop: asyncio.AbstractEventLoop) -> Say:
-    from google.adk.events import Event
-    from google.adk.sessions import DatabaseSessionService
-    from google.genai.types import Content, Part
-
-    service = DatabaseSessionService(f"sqlite+aiosqlite:///{folder / 'sessions.db'}")
-    session = loop.run_until_complete(service.create_session(app_name="bench", user_id="ann"))
-
-    def say(text: str) -> object:
-        event = Event(author="user", content=Content(role="user", parts=[Part(text=text)]))
-        return loop.run_until_complete(service.append_event(session, event))
-
-    return say
+def _measure_disk(folder: Path) -> float:
+    """Return the MiB that a folder's files occupy; some have holes."""
+    return round(sum(file.stat().st_blocks for file in folder.rglob("*")) * 512 / 2**20, 1)
 
 
-def _in_turn(names: Iterable[str], round_: int) -> list[str]:
-    listed = list(names)
-    return listed[round_ % len(listed) :] + listed[: round_ % len(listed)]
-
-
-def _remember(systems: Mapping[str, Remembering]) -> dict[str, dict[str, list[float]]]:
-    """Return, for each system and round, memories a second until they are found, and the median search in ms."""
-    known = memories("tuning")
-    questions = [question for one in known for question in one.asked]
-    found: dict[str, dict[str, list[float]]] = {"added": {n: [] for n in systems}, "searched": {n: [] for n in systems}}
-    for round_ in range(_ROUNDS + 1):
-        texts = [one.text for one in known[round_ * _ADDED : (round_ + 1) * _ADDED]]
-        for name in _in_turn(systems, round_):
-            system = systems[name]
-            begun = time.perf_counter()
-            for number, text in enumerate(texts):
-                system.add(text, f"user-{number % _USERS}")
-            last = f"user-{(len(texts) - 1) % _USERS}"
-            assert texts[-1] in system.search(texts[-1], last), f"{name} does not find what was just added"
-            added = len(texts) / (time.perf_counter() - begun)
-            taken = []
-            for number in range(_SEARCHED):
-                begun = time.perf_counter()
-                assert system.search(
-                    questions[(round_ * _SEARCHED + number) % len(questions)], f"user-{number % _USERS}"
-                )
-                taken.append(1_000 * (time.perf_counter() - begun))
-            if round_:  # the first round warms up
-                found["added"][name].append(added)
-                found["searched"][name].append(statistics.median(taken))
-    return found
-
-
-def _talk(systems: Mapping[str, Say]) -> dict[str, list[float]]:
-    """Return, for each system and round, messages a second."""
-    found: dict[str, list[float]] = {name: [] for name in systems}
-    for round_ in range(_ROUNDS + 1):
-        for name in _in_turn(systems, round_):
-            begun = time.perf_counter()
-            for number in range(_SAID):
-                systems[name](f"Message {number} of round {round_}: the printer on the second floor is out of paper.")
-            if round_:
-                found[name].append(_SAID / (time.perf_counter() - begun))
-    return found
-
-
-def main(path: Path) -> None:
-    """Measure everything in a folder, and print the rounds as JSON."""
-    os.environ |= {"MEM0_TELEMETRY": "False", "OPENAI_API_KEY": "unused"}
-    embedder = OnnxEmbedder(folder_for(DEFAULT_MODEL, users_models()))
-    folders = {name: path / name for name in ("here", "served", "mem0", "chroma", "openai", "adk")}
-    for folder in folders.values():
+def main(path: Path, size: int) -> None:
+    """Measure a size with one person and with many, and print the figures as JSON, by the number of people."""
+    embedder, figures = load_embedder(Settings(data=path)), {}
+    for people in sorted({1, max(size // _PER_PERSON, 1)}):
+        sys.stderr.write(f"memories: {size:,}, people: {people:,}\n")
+        folder = path / str(people)
         folder.mkdir(parents=True)
-    with ExitStack() as stack:
-        server = ServerProcess(folders["served"] / "data", "--no-auth")
-        stack.callback(server.stop)
-        server.wait_ready()
-        here = stack.enter_context(Memory(folders["here"]))
-        served = stack.enter_context(Memory(server.url))
-        remembered = _remember(
-            {
-                "mnemolog, in the process": _Mnemolog(here),
-                "mnemolog, HTTP": _Mnemolog(served),
-                "mem0": Mem0Peer(folders["mem0"], embedder),
-                "chromadb": ChromaPeer(folders["chroma"], embedder),
-                "LangGraph's InMemoryStore": _LangGraph(embedder),
-            }
-        )
-        loop = stack.enter_context(closing(asyncio.new_event_loop()))
-        talks = [memory.conversation("talk", user="ann") for memory in (here, served)]
-        said = _talk(
-            {
-                "mnemolog, in the process": lambda text: talks[0].add("user", text),
-                "mnemolog, HTTP": lambda text: talks[1].add("user", text),
-                "OpenAI Agents' SQLiteSession": _openai(folders["openai"], stack, loop),
-                "Google ADK's DatabaseSessionService": _adk(folders["adk"], loop),
-            }
-        )
-    sys.stdout.write(json.dumps({**remembered, "said": said}))
+        figures[people] = Comparison(folder, embedder, size, people).measure()
+        shutil.rmtree(folder)
+    sys.stdout.write(json.dumps(figures))
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), int(sys.argv[2]))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import statistics
 import subprocess
 import sys
@@ -18,7 +17,7 @@ from pathlib import Path
 
 from bench.peers import install_peers
 from bench.recall.data import Chat, read_chats
-from bench.side_by_side import ChromaPeer, Mem0Peer, Remembering
+from bench.systems import ChromaPeer, Mem0Peer, Remembering
 from mnemolog import Memory
 from mnemolog.projections.recall.message_vectors import cut_for_model
 from mnemolog.runtime.search.model import load_embedder
@@ -58,7 +57,6 @@ def measure(chats: Iterable[Chat], folder: Path, *, with_peers: bool) -> dict[st
     """Return each system's recall, and the number of questions."""
     peers: dict[str, Remembering] = {}
     if with_peers:
-        os.environ.update(MEM0_TELEMETRY="False", OPENAI_API_KEY="unused")
         embedder = load_embedder(Settings(data=folder))
         peers = {"chromadb": ChromaPeer(folder / "chroma", embedder), "mem0": Mem0Peer(folder, embedder)}
     shares: dict[str, list[float]] = defaultdict(list)

@@ -6,44 +6,30 @@ import json
 
 import pytest
 
-from bench.__main__ import PARTS, RESULTS
-from bench.goals import GOALS, Goal
-from bench.page import made
-from bench.peers import COLUMNS, OURS, compared
+from bench.__main__ import RESULTS
+from bench.page import PAGE, format_peers, update_tables
+from bench.rounds import run_rounds
+from bench.systems import OURS
 
 pytestmark = pytest.mark.unit
-DATA = json.loads(RESULTS.read_bytes())
 
 
-def test_page_and_picture_are_those_of_the_data() -> None:
-    """Data without its page, or a page without its data, is not committed; `make bench` writes both."""
-    for path, text in made(DATA).items():
-        assert path.read_text("utf-8") == text, f"{path.name} is not what `make bench` writes"
+def test_the_tables_are_those_of_the_data():
+    page, results = PAGE.read_text("utf-8"), json.loads(RESULTS.read_bytes())
+    assert format_peers(results, "cpu") in page
+    assert update_tables(page, results) == page
 
 
-def test_every_goal_is_of_a_figure_that_is_measured() -> None:
-    """A goal whose figure has another name would never be missed."""
-    assert {part for part, _ in GOALS} <= PARTS.keys()
-    for part, name in GOALS:
-        if part in DATA:
-            assert name in DATA[part]["figures"]
+def test_systems_take_turns_and_are_compared_within_each_round_but_the_first():
+    order = []
 
+    def make_turn(name, times):
+        def turn(round_):
+            order.append(name)
+            return {"cpu": times[round_], "wall": 5}
 
-@pytest.mark.parametrize(
-    ("goal", "figure", "share"),
-    [(Goal(10, at_least=True), 5, 0.5), (Goal(10, at_least=False), 5, 2.0), (Goal(10, at_least=True), 0, 0.0)],
-)
-def test_a_share_of_one_has_reached_the_goal(goal: Goal, figure: float, share: float) -> None:
-    """More is better where it is at least, less where it is at most."""
-    assert goal.share(figure) == share
+        return turn
 
-
-def test_each_product_has_a_row_beside_mnemolog() -> None:
-    """The row shows its figures and, in parentheses, how many times as fast mnemolog is in both ways of use."""
-    rounds = {OURS[0]: [20.0, 30.0, 40.0], OURS[1]: [40.0, 60.0, 80.0], "other": [10.0, 10.0, 20.0]}
-    figures = {f"{COLUMNS['added']}: {name}": value for name, value in compared(rounds, less_is_better=False).items()}
-    page = next(
-        text for path, text in made({"peers": DATA["core"] | {"figures": figures}}).items() if path.suffix == ".md"
-    )
-    assert "| other | 10.0 (2.0 and 4.0) | | |" in page.replace("|  |", "| |").replace("|  |", "| |")
-    assert compared(rounds, less_is_better=True)[f"{OURS[0]}, times as fast as other"] == 0.5
+    costs = run_rounds({OURS: make_turn(OURS, [99, 1, 2, 10]), "peer": make_turn("peer", [1, 3, 8, 10])}, 3)
+    assert order == [OURS, "peer", "peer", OURS] * 2
+    assert costs == {OURS: {"cpu": 2, "wall": 5}, "peer": {"cpu": 8, "wall": 5, "cpu ratio": 3, "wall ratio": 1}}
