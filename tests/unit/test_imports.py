@@ -46,6 +46,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "mnemolog.gateway": (
         "mnemolog.api",
         "mnemolog.version",
+        "mnemolog.client.recall",  # these two only describe calls, for the tools of MCP
         "mnemolog.client.requests",
         "mnemolog.domain",
         "mnemolog.gateway",

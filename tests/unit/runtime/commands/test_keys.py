@@ -21,7 +21,7 @@ from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from tests.given import NOON
 from tests.signing import AUTHORITY, OTHER_AUTHORITY
 from tests.unit.runtime.command_line import Run, bring, facts, made
-from tests.wishes import add_memory
+from tests.wishes import add_memory, delete_memory
 
 pytestmark = pytest.mark.unit
 
@@ -119,8 +119,9 @@ def test_an_audit_knows_who_had_to_sign_before(
     """What was accepted before anybody signed is decided again; what was refused then, by the rules that are named."""
     bring(data, add_memory("before"))
     assert run("tokens", "create", "--tenant", "acme", "--user", "ann").code == 0
+    before = facts(run)[0]["headers"]["stream"].rpartition("/")[2]
     request.getfixturevalue("signed")
-    bring(data, add_memory("refused"))
+    bring(data, delete_memory(before))  # a refused command with a text would not be kept
     assert published(run, tmp_path, "signed")["accepted"] == 1
     said = json.loads(run("audit", "verify", "--json").out)
     assert (said["differences"], said["folded"]) == (0, 0), said

@@ -19,6 +19,7 @@ from mnemolog.projections.vectors import indexer as vectors
 from mnemolog.projections.vectors.indexer import Indexer
 from mnemolog.projections.vectors.points import ModelMismatchError
 from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.embedded import scrubbing
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.search.index_thread import index_in
 from mnemolog.runtime.search.model import load_embedder
@@ -136,9 +137,16 @@ def test_what_was_erased_before_the_start_leaves_the_new_index(
 
 
 def test_guarantee_7_what_nobody_took_over_is_looked_into_and_can_be_dropped(
-    run: Run, data: Path, ids: list[str], exported_models: Path, tmp_path: Path
+    run: Run, data: Path, ids: list[str], exported_models: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No server follows erasures in an index that waits beside its own: a proof counts what is left there."""
+    """If an index that waits beside the server's own was not purged, a proof counts what is left there."""
+    purge = scrubbing._purge_index
+
+    async def purge_only_the_servers(path, *arguments):
+        if path == data / "vectors":
+            await purge(path, *arguments)
+
+    monkeypatch.setattr(scrubbing, "_purge_index", purge_only_the_servers)
     key = tmp_path / "audit.key"
     key.write_text("11" * 32)
     assert run("vectors", "migrate", "--model", DEFAULT_MODEL).code == 0
