@@ -20,7 +20,8 @@ import numpy as np
 from numpy.typing import NDArray
 from qdrant_client import AsyncQdrantClient, models
 
-from bench.search import scan, sentences
+from bench.filling import sentences
+from bench.search import scan
 from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.onnx_model import OnnxEmbedder

@@ -11,11 +11,13 @@ from pathlib import Path
 
 import pytest
 
+from deploy.stack.kafka import JAVA_OPTIONS
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.runtime.process.server_process import run
 from tests import brokers, containers, qdrants, servers_redis
 from tests.secured import Secured, started
 
+JAVA_OPTIONS.append("-XX:TieredStopAtLevel=1")  # a test's broker ends before the optimising compiler pays off
 pytest_plugins = ["tests.selection"]
 
 

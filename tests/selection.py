@@ -43,7 +43,7 @@ _BEGUN = pytest.StashKey[float]()
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--minutes", type=float, help="skip the slow tests that have not begun after so many minutes")
-    parser.addoption("--rotate", metavar="SEED", help="run the files in an order made from this, such as a commit")
+    parser.addoption("--rotate", metavar="SEED", help="run the files in an order made from this, such as the date")
     parser.addoption("--essential", action="store_true", help="fail if an essential test is missing or skipped")
 
 
@@ -67,7 +67,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             message = f"no test matches {pattern}, which is essential"
             raise pytest.UsageError(message)
     if seed := config.getoption("--rotate"):
-        first = {item.path for item in items if _is_essential(item)}
+        first = {item.path for item in items if _is_essential(item) and item.get_closest_marker("slow")}
         items.sort(key=lambda item: (item.path not in first, random.Random(seed + _file(item.nodeid)).random()))
 
 

@@ -28,7 +28,7 @@ from deploy.stack.fetching import fetching
 _HERE = Path(__file__).parent
 LIBRARIES = _HERE.parents[1] / ".stack" / "kafka-libs"
 _JARS = 46
-_MEMORY = ("-Xmx384m", "-XX:+UseSerialGC")
+JAVA_OPTIONS = ["-Xmx384m", "-XX:+UseSerialGC"]
 _WAIT = 90.0
 _HOST = "127.0.0.1"
 _SETTINGS = {
@@ -187,7 +187,13 @@ class Broker:
             raise CannotStart(message)
         jars = jars or libraries()
         self.folder = folder
-        self._java = [java, *_MEMORY, "-cp", f"{jars}/*", f"-Dlog4j2.configurationFile={folder / 'log4j2.properties'}"]
+        self._java = [
+            java,
+            *JAVA_OPTIONS,
+            "-cp",
+            f"{jars}/*",
+            f"-Dlog4j2.configurationFile={folder / 'log4j2.properties'}",
+        ]
         self.port = port or free_port()
         self._node = node or Node(1, [free_port()], _named())
         self._login = login

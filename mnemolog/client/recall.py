@@ -77,7 +77,7 @@ def list_answers(identifier: Name, after: str | None) -> ClientRequest[Page[Mess
     return make_request("answers.page", models.page(models.message), id=identifier, limit=PAGE, after=after)
 
 
-def prepare_messages(messages: Sequence[Mapping[str, Any]], title: str | None) -> list[Mapping[str, Any]]:
+def prepare_messages(messages: Sequence[Any], title: str | None) -> list[Mapping[str, Any]]:
     """Return messages as they are sent: with `given` as ids and versions, and the title on the first."""
     return [
         _prepare_message(message, None if nth else title) if isinstance(message, Mapping) else message
@@ -106,8 +106,9 @@ def _list_sources(given: object) -> list[Json]:
             return [{"id": identifier, "version": version}]
         case Iterable() if not isinstance(given, str | bytes | Mapping):
             return [source for one in given for source in _list_sources(one)]
-    message = "given: pass the context or the results of a search themselves, or mappings of `id` and `version`"
-    raise Invalid(message)
+        case _:
+            message = "given: pass the context or search results themselves, or mappings of `id` and `version`"
+            raise Invalid(message)
 
 
 def _shorten(query: object) -> object:

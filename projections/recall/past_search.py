@@ -78,7 +78,7 @@ class PastSearch:
         kept, wanted = np.flatnonzero(self._kept), top
         while len(kept):
             if among is None and len(kept) <= wanted:
-                among = [self._today.names[at].id for at in kept]
+                among = [self._today.names[at].id for at in kept.tolist()]
             hits = await self._nearest_today(vector, wanted + 1, among)
             found = [hit for hit in hits if (at := self._today.place(hit[:2])) is not None and self._kept[at]]
             if len(found) >= top or len(hits) <= wanted:

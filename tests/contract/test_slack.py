@@ -31,6 +31,7 @@ class Kept:
             fresh.execute("VACUUM")
         self.one, self.other = connect(path, durable=True), connect(path, durable=False)
         self.one.executescript(SCHEMA + "CREATE TABLE texts (id INTEGER PRIMARY KEY, name TEXT UNIQUE, text TEXT);")
+        self.one.execute('CREATE TABLE facts ("offset", key, stream, value)')
         draws = random.Random(1)
         lengths = (0, 20, page // 20, page // 5)
 

@@ -221,6 +221,8 @@ def _said(record: CommandRecord, things: set[str], scan: Scan) -> tuple[bool, bo
         case Undo(parts=steps):
             about = any(isinstance(step, SetText) and step.memory in things for step in steps)
             return about, about
+        case _:
+            pass
     made = any(made_by(thing, said.secret) for thing in things)
     named = made or not things.isdisjoint(dict(said.command.target).values())
     says = bool(said.command.parts) and not isinstance(said.command, ClosePerson)  # it has only ids

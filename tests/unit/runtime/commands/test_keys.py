@@ -119,7 +119,7 @@ def test_an_audit_knows_who_had_to_sign_before(
     """What was accepted before anybody signed is decided again; what was refused then, by the rules that are named."""
     bring(data, add_memory("before"))
     assert run("tokens", "create", "--tenant", "acme", "--user", "ann").code == 0
-    before = facts(run)[0]["headers"]["stream"].rpartition("/")[2]
+    before = facts(data)[0].headers["ce_subject"]
     request.getfixturevalue("signed")
     bring(data, delete_memory(before))  # a refused command with a text would not be kept
     assert published(run, tmp_path, "signed")["accepted"] == 1

@@ -155,6 +155,9 @@ def test_an_index_that_is_lost_has_come_nowhere(run: Run, data: Path, begin: Cal
     class Failing(MemoryVectors):
         """Fails when it is told to."""
 
+        async def purge(self, gone) -> None:
+            raise AssertionError(gone)  # nothing is erased, but only an index that has this is scrubbed
+
         async def scrub(self) -> bool:
             if failing.is_set():
                 message = "the engine has failed"
