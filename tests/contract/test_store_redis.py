@@ -518,7 +518,7 @@ async def same_store(corner: Corner, redis: RedisStore, memory: MemoryStore, par
             assert await redis.count(p, index) == await memory.count(p, index)
         keys += (await memory.checkpoint(p) is not None) + len(rows) + len(indexes)  # none without a fact
         for name in memory._lists.get(p, {}):
-            assert list(await redis.offsets(p, name)) == list(await memory.offsets(p, name))
+            assert list(await redis.offsets(p, name, limit=10_000)) == list(await memory.offsets(p, name, limit=10_000))
         keys += len(memory._lists.get(p, {})) + bool(indexes)  # lists of offsets, and the directory of indexes
     assert len(await corner.keys()) == keys > partitions
 
