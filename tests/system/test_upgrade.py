@@ -32,6 +32,9 @@ def record_answers(http, release):
     # The first two change with time. The first release's search needs a package that is no longer installed.
     left_out = ["changes", "preview", *(["search"] if release.name.startswith("fd3f048") else [])]
     lasting = [read for read in list_reads(**store_ann(http)) if not any(word in read[1] for word in left_out)]
+    for _, path, body in lasting:
+        if path == "/memories/search":  # the releases searched the past by meaning alone; now words count by default
+            body["mode"] = "meaning"
     responses = [(read, send(http, *read)) for read in lasting]
     answers = [(read, response.json()) for read, response in responses if response.is_success]
     assert len(answers) > 15
@@ -79,7 +82,8 @@ def test_redis_is_upgraded_by_projectors_or_by_a_rebuild(release, rebuild, kafka
         "token_key": "5e" * 32,
     }
     settings |= {"topic_prefix": f"t{uuid.uuid4().hex[:8]}.", "data": tmp_path}
-    run(release, "topics", "create", **settings)
+    # The first release cannot create topics on a Kafka that makes each one that is asked for, as this one does.
+    run(None if release.name.startswith("fd3f048") else release, "topics", "create", **settings)
     with running(release, "worker", "all", **settings), serving(release, "--no-auth", **settings) as http:
         answers = record_answers(http, release)
     with redis.Redis.from_url(server.url) as client:
