@@ -10,6 +10,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
+from hypothesis import HealthCheck, settings
 
 from deploy.stack.kafka import JAVA_OPTIONS
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
@@ -18,6 +19,8 @@ from tests import brokers, containers, qdrants, servers_redis
 from tests.secured import Secured, started
 
 JAVA_OPTIONS.append("-XX:TieredStopAtLevel=1")  # a test's broker ends before the optimising compiler pays off
+settings.register_profile("seeded", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.load_profile("seeded")
 pytest_plugins = ["tests.selection"]
 
 

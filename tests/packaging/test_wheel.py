@@ -96,10 +96,16 @@ def test_the_license_and_the_command_are_in_the_wheel(wheel: zipfile.ZipFile) ->
     assert b"mnemolog-verify = mnemolog.audit.verifier:main" in wheel.read(by_name["entry_points.txt"])
 
 
-def test_a_publisher_installs_three_libraries(metadata: email.message.Message) -> None:
+def test_a_publisher_installs_few_libraries(metadata: email.message.Message) -> None:
     """Without an extra neither torch nor Faust nor a web server comes along."""
     asked = [Requirement(line) for line in metadata.get_all("Requires-Dist", [])]
-    assert {r.name for r in asked if r.marker is None} == {"crc32c", "httpx2", "kafka-python", "pydantic"}
+    assert {r.name for r in asked if r.marker is None} == {
+        "crc32c",
+        "httpx2",
+        "kafka-python",
+        "pydantic",
+        "typing-extensions",
+    }
 
 
 def test_the_extras_are_those_that_the_documents_name(metadata: email.message.Message) -> None:

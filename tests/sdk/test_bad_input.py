@@ -14,6 +14,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests import models
 from tests.sdk.servers import Server
 from tests.sdk.wire import Http, bearer, token_of
 
@@ -134,9 +135,19 @@ def target(server: Server) -> Iterator[Target]:
 # ---- bodies ----------------------------------------------------------------------------------------------------------
 
 
-def test_every_example_of_the_document_is_accepted(server: Server, tenant: str, target: Target) -> None:
+@pytest.fixture
+def learning_server(runtime):
+    """Return a server with a language model, which one of the examples needs."""
+    with (
+        models.serving() as model,
+        runtime.serve(model="hashing", extract_url=model.reset().url, extract_model="small") as server,
+    ):
+        yield server
+
+
+def test_every_example_of_the_document_is_accepted(learning_server: Server, tenant: str) -> None:
     """What the tables below break is good before they do: each documented example is a 2xx, on a tenant of its own."""
-    del target
+    server = learning_server
     with _Both(server.url, token_of(server, server.client(tenant, *ALL)), server.token(tenant)) as http:
         document = http.get("/openapi.json").json()["paths"]
         ids = {"sequence": "0", "name": "order-17", "user": "ada"}

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
     [
         (("clients",), "argument COMMAND"),
         (("fly",), "invalid choice: 'fly'"),
-        (("clients", "create", "--runtime", "kafka"), "--tenant"),
+        (("clients", "create", "--tenant"), "--tenant"),
         (("clients", "create", "--tenant", "a/b"), "--tenant must be a name without a slash"),
         (("clients", "create", "--tenant", " "), "--tenant"),
         (("clients", "create", "--tenant", "a", "--subscribers", "b"), "--subscribers needs --identityzone"),
