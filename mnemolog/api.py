@@ -191,7 +191,11 @@ ROUTES: Mapping[str, Route] = {
         errors=(404,),
     ),
     "people.preview": Route(
-        "GET", "/people/{user}/erasure", "people_preview", "Count what erasing a person would take; name similar users"
+        "GET",
+        "/people/{user}/erasure",
+        "people_preview",
+        "Count what erasing a person would take; name similar users",
+        errors=(404,),
     ),
     "people.hold": Route(
         "PUT",

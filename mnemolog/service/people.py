@@ -87,6 +87,9 @@ class People(UseCases):
         people, user = self.ports.people, request.user
         ctx.principal.require_access(user, _NOUN)
         records = await people.finder.find_person(ctx.tenant, user)
+        similar, _ = await self._find_similar(ctx, user)
+        if not (records or similar or await self._find_searches(ctx, user)):
+            raise _unknown_person([])
         if records:  # otherwise, checking that somebody is gone would store the name again
             self.ports.record_usage(ctx, "count", len(records.rows), invoker=user)
         memories = sum(kind_of(row) == "memory" for row in records.rows)
@@ -96,7 +99,7 @@ class People(UseCases):
             memories=memories,
             messages=len(records.rows) - memories,
             held=name_holders(await people.holds.find_records(ctx.tenant), records),
-            similar=(await self._find_similar(ctx, user))[0],
+            similar=similar,
         )
 
     @use_case("program")

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import uuid
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 import httpx
@@ -197,7 +198,7 @@ def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[P
     routes -= {("GET", "/api/v2/memory/"), ("POST", "/api/v2/memory/new/")}
     assert "i" not in {person["user"] for person in stranger.v1.get("/people").json()["items"]}
     routes.remove(("GET", "/people"))
-    routes -= _remembers(stranger)
+    routes -= _recalls(owner, stranger) | _remembers(stranger)
     for path, body in (("/v1/memories", MEMORY), ("/v1/messages", MESSAGE)):
         made = stranger.v1.post(path, {**body, "content": "mine"}).json()
         assert [item["id"] for item in stranger.v1.get(path).json()["value"]] == [made["id"]]
@@ -209,6 +210,20 @@ def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[P
     routes.remove(("POST", "/mcp"))
     assert routes == {("GET", "/api/v2/version/")}, "a new route must be tried here"
     assert _state(owner, ids) == before
+
+
+def _recalls(owner: Party, stranger: Party) -> set[tuple[str, str]]:
+    """Recall and undo: a request that shows the owner their message shows a stranger nothing, and undoes nothing."""
+    whose = {"agent": "a", "user": "i"}
+    question, chat = whose | {"query": "treasure"}, whose | {"conversation": "g"}
+    reads = {"/messages/search": question, "/context": question, "/undo/preview": chat}
+    undone = stranger.v1.post("/undo", chat | {"until": datetime.now(UTC).isoformat()})
+    assert undone.json()["changes"] == []
+    for path, body in reads.items():
+        field = "items" if body is question else "changes"
+        assert owner.v1.post(path, body).json()[field], path
+        assert stranger.v1.post(path, body).json()[field] == [], path
+    return {("POST", path) for path in (*reads, "/undo")}
 
 
 def _remembers(stranger: Party) -> set[tuple[str, str]]:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import ast
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path, PurePosixPath
 
@@ -171,6 +172,7 @@ class Names(ast.NodeVisitor):
         return None
 
 
+@cache
 def names_of(path: str, source: str) -> Names:
     """Return what a module names. Imports are collected first, so that a use above a lazy import resolves as well."""
     tree = ast.parse(source, path)

@@ -106,7 +106,8 @@ def test_similar_names_are_told_to_who_may_see_them_and_never_erased(office):
     assert office.read_log().count("OTHER") == 6
     with pytest.raises(ServiceError, match=r"memories\.ann"):
         office.call("people.erase", user="ann")
-    assert office.call("people.preview", user="a.n").similar == []
+    with pytest.raises(ServiceError, match=r"of this person$"):
+        office.call("people.preview", user="a.n")
 
 
 def test_somebody_who_only_searched_has_an_export_and_can_be_erased(office):
