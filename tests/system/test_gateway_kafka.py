@@ -21,6 +21,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.brokers import Kafka
 from tests.servers_redis import RedisServer
 from tests.system.gateways import Workers, gateway, surround
+from tests.system.reading import write
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 
@@ -220,7 +221,8 @@ def test_a_flushed_redis_is_refused_until_it_is_refilled(deployment: Deployment,
     finally:
         deployment.workers.resume()
     deployment.ready()
-    assert [row["id"] for row in caller.other.get("/v1/memories").json()["value"]] == kept
+    for client in (caller.one, caller.other):
+        assert _list_when_refilled(client) == kept
 
 
 def test_gateways_outlive_their_servers(deployment: Deployment, caller: Caller) -> None:
@@ -235,8 +237,12 @@ def test_gateways_outlive_their_servers(deployment: Deployment, caller: Caller) 
         broker.start()
         before += [_sooner_or_later(caller, on, "kafka").json()["id"] for on in (caller.one, caller.other)]
     deployment.ready()
-    shown = {row["id"] for row in caller.other.get("/v1/memories").json()["value"]}
-    assert shown >= set(before)
+    assert set(_list_when_refilled(caller.other)) >= set(before)
+
+
+def _list_when_refilled(client: httpx.Client) -> list[str]:
+    """Return the ids in the first list that is not refused: it needs all partitions, readiness only one."""
+    return [row["id"] for row in write(client, "GET", "/v1/memories")["value"]]
 
 
 def _sooner_or_later(caller: Caller, on: httpx.Client, text: str) -> httpx.Response:
