@@ -93,6 +93,31 @@ def caller(deployment: Deployment, tenant: str) -> Iterator[Caller]:
         yield Caller(one, other)
 
 
+def test_a_flushed_redis_is_refused_until_it_is_refilled(deployment: Deployment, caller: Caller) -> None:
+    """503 on /v1, 500 on /api/v2, not ready; never an empty list. Then everything is back.
+
+    This comes first, so that the other gateway has read nothing since it started on empty topics.
+    """
+    kept = [caller.add(f"kept {number}").json()["id"] for number in range(5)]
+    token = deployment.operate("tokens", "create", "--tenant", "t", "--user", "u")["token"]
+    headers = {"Authorization": f"Token {token}"}
+    deployment.workers.pause()
+    try:
+        deployment.redis.flush()
+        for client in (caller.one, caller.other):
+            assert client.get("/v1/memories").status_code == 503
+            assert client.get("/v1/memories/$count").status_code in {404, 503}
+            spaces = httpx.get(f"{client.base_url}/api/v2/memory/", headers=headers, trust_env=False)
+            assert spaces.status_code == 500
+            unready = client.get("/health/ready")
+            assert (unready.status_code, list(unready.json()["reasons"])) == (503, ["store"])
+    finally:
+        deployment.workers.resume()
+    deployment.ready()
+    for client in (caller.one, caller.other):
+        assert _list_when_refilled(client) == kept
+
+
 def test_what_one_gateway_acknowledged_the_other_reads_lists_counts_and_finds_at_once(caller: Caller) -> None:
     """Guarantee 5 across gateways, also for a list over all partitions and for searches by meaning."""
     for number in range(12):
@@ -201,28 +226,6 @@ def test_a_write_that_reads_cannot_show_in_time_says_so_and_is_safe_to_repeat(
     again = caller.add("late", key="k-late", on=caller.other)
     assert again.status_code == 201, again.text
     assert [row["id"] for row in caller.one.get("/v1/memories").json()["value"]] == [again.json()["id"]]
-
-
-def test_a_flushed_redis_is_refused_until_it_is_refilled(deployment: Deployment, caller: Caller) -> None:
-    """503 on /v1, 500 on /api/v2, not ready; never an empty list. Then everything is back."""
-    kept = [caller.add(f"kept {number}").json()["id"] for number in range(5)]
-    token = deployment.operate("tokens", "create", "--tenant", "t", "--user", "u")["token"]
-    headers = {"Authorization": f"Token {token}"}
-    deployment.workers.pause()
-    try:
-        deployment.redis.flush()
-        for client in (caller.one, caller.other):
-            assert client.get("/v1/memories").status_code == 503
-            assert client.get("/v1/memories/$count").status_code in {404, 503}
-            spaces = httpx.get(f"{client.base_url}/api/v2/memory/", headers=headers, trust_env=False)
-            assert spaces.status_code == 500
-            unready = client.get("/health/ready")
-            assert (unready.status_code, list(unready.json()["reasons"])) == (503, ["store"])
-    finally:
-        deployment.workers.resume()
-    deployment.ready()
-    for client in (caller.one, caller.other):
-        assert _list_when_refilled(client) == kept
 
 
 def test_gateways_outlive_their_servers(deployment: Deployment, caller: Caller) -> None:

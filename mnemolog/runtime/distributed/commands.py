@@ -106,8 +106,9 @@ class KafkaCommands:
         """`write_wait` limits appending and waiting, in seconds. `encode` also signs, if necessary."""
         self._partitions = cluster.partitions
         self._log = log
-        self._outcomes = Outcomes(cluster)
+        self._outcomes = Outcomes(cluster, self._read_first_checkpoint)
         self._visible = Visible(store)
+        self._first_checkpoints: dict[int, asyncio.Task[None]] = {}
         self._write_wait = write_wait
         self._encode = encode
 
@@ -118,6 +119,9 @@ class KafkaCommands:
     async def stop(self) -> None:
         """Stop listening. Calls that still wait get no answer."""
         await self._outcomes.stop()
+        for task in self._first_checkpoints.values():
+            task.cancel()
+        await asyncio.gather(*self._first_checkpoints.values(), return_exceptions=True)
         await self._visible.stop()
 
     def trouble(self) -> str | None:
@@ -156,6 +160,11 @@ class KafkaCommands:
                 one.sent(offset)
             outcomes = await self._shown(placed, awaited, wait)
         return [Published(*one) for one in zip(placed, offsets, outcomes, strict=True)]
+
+    def _read_first_checkpoint(self, partition: int) -> None:
+        """Let the store see that a partition is in use: until then, it takes a lost one for an empty one."""
+        if partition not in self._first_checkpoints:
+            self._first_checkpoints[partition] = asyncio.create_task(self._visible.wait(partition, Position(0, 0)))
 
     async def _all_appended(self, placed: Sequence[int], records: Sequence[CommandRecord]) -> Sequence[int]:
         """Append records to their partitions, keeping their order; return their offsets."""

@@ -13,7 +13,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
@@ -62,8 +62,9 @@ class PendingOutcome:
 class Outcomes:
     """Reads `memory.outcomes` in a task and passes outcomes to those who wait."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        """Does not connect yet."""
+    def __init__(self, cluster: Cluster, on_decided: Callable[[int], None]) -> None:
+        """Does not connect yet. `on_decided` gets each partition with new outcomes, whoever sent the commands."""
+        self._on_decided = on_decided
         self._cluster = replace(cluster, fetch_wait=1_000)  # well below `_SILENT`
         self._topic = cluster.topic(OUTCOMES)
         self._next: dict[TopicPartition, int] = {}
@@ -151,6 +152,7 @@ class Outcomes:
             for record in records:
                 self._tell(record)
             self._next[at] = records[-1].offset + 1
+            self._on_decided(at.partition)
 
     def _tell(self, record: Fetched) -> None:
         several = self._awaited.get((record.key or b"").decode("utf-8", "replace"))
