@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Sequence
 
 from mnemolog.domain.ports.storage import Row, Scope, Store, Vectors
@@ -41,24 +42,24 @@ class Freshness:
         deadline = loop.time() + seconds
         wait = 0.0  # looking first costs less than waiting for others' texts
         while not await self._indexed(partition, offset, wait):
-            if not await self.missing(partition, scope, vector):
+            if not await self.missing(partition, scope, vector, before=offset):
                 return True
             wait = min(deadline - loop.time(), _LOOK)
             if wait <= 0:
                 return False
         return True
 
-    async def missing(self, partition: int, scope: Scope, vector: Sequence[float]) -> int:
-        """Count the scope's memories that the index lacks.
+    async def missing(self, partition: int, scope: Scope, vector: Sequence[float], before: float = math.inf) -> int:
+        """Count the scope's memories that the index lacks, of those changed `before` an offset.
 
-        If there are many, some that were indexed with priority may be counted, too.
+        If there are many, some that were indexed with priority or changed later may be counted, too.
         """
         index = keys.index("changed", *scope)
         reached = await self._vectors.checkpoint(partition) or 0
         for most in (_FEW, _MANY):
             entries = await self._store.page(partition, index, limit=most + 1, newest_first=True)
-            fresh = [row for offset, _, row in entries if offset >= reached]
-            if len(fresh) <= most:
+            if sum(offset >= reached for offset, _, _ in entries) <= most:
+                fresh = [row for offset, _, row in entries if reached <= offset < before]
                 return len(fresh) - await self._known(scope, vector, fresh)
         return await self._behind(partition, index, reached)
 

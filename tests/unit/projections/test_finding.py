@@ -231,3 +231,23 @@ def test_changed_metadata_count_at_once_and_mean_what_lists_mean() -> None:
             await memories.write(changed, Rescore(key, "changed", memories.offset))
 
     asyncio.run(story())
+
+
+def test_a_memory_added_during_a_strict_search_does_not_fail_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The index has the earlier one ahead of its checkpoint, so it is looked up before and after the ranking."""
+
+    async def story() -> None:
+        memories = Memories(wait=1)
+        await memories.add("10 earlier", indexed=False)
+        (identifier,), (vector,) = memories.texts, Angles().embed(["10"])
+        await memories.vectors.apply(0, [Point(identifier, 0, SCOPE, vector)], [], 0)
+        search = memories.vectors.search
+
+        async def add_and_search(*arguments):
+            await memories.add("20 later", indexed=False)
+            return await search(*arguments)
+
+        monkeypatch.setattr(memories.vectors, "search", add_and_search)
+        assert await memories.find("0", mode="meaning", strict=True) == ["10 earlier"]
+
+    asyncio.run(story())
