@@ -194,7 +194,7 @@ class ConsoleAuth:
             if user is None and row.get("user_sha256") is not None:
                 return None
             return Principal(row["tenant"], f"token/{row['id']}", user, token_rights(user, row["roles"]))
-        for one in await self._gateway.ports.queries.clients(claims["client"]):
+        for one in await self._gateway.ports.queries.clients(claims["client"], claims["zone"]):
             if (one["tenant"], one["created"]) == (claims["zone"], claims["made"]) and not has_expired(
                 self._gateway, one
             ):
