@@ -86,17 +86,25 @@ class ErasablePeople:
         ended = await self.finder.find_request(ctx.tenant, extent.request) if extent.request else None
         return Progress((ended[1] if ended else extent).counts)
 
-    async def resume(self, tenant: str | None = None, *, before: int | None = None) -> None:
-        """Go on with open erasures. Those recorded since `before` (µs) are left to the calls that work on them."""
+    async def resume(self, tenant: str | None = None, *, before: int | None = None, probe: bool = True) -> None:
+        """Go on with open erasures. Those recorded since `before` (µs) are left to the calls that work on them.
+
+        An idle partition passes an edge behind a transaction's marker only with `probe`, which waits if it is down.
+        """
         notes = await self.views.notes(tenant)
         holds = frozenset(note.id for note in notes if note.what == "hold")
         self._blocked = {note: then for note, then in self._blocked.items() if then == holds}
+        down = set[int]()
         for note in notes:
             if note.what == "hold" or note.id in self._blocked or (before is not None and note.created >= before):
                 continue
-            if note.extent and await self.edges.find_lagging(note.extent["edge"]):
-                continue
-            if (await self._hidden(Context(Principal(note.tenant, note.actor or ACTOR)), note)).left:
+            ctx = Context(Principal(note.tenant, note.actor or ACTOR))
+            if note.extent and (lagging := await self.edges.find_lagging(note.extent["edge"])):
+                if probe and down.isdisjoint(lagging):
+                    down.update(lagging := await self.edges.wait(ctx, note.extent["edge"]))
+                if lagging:
+                    continue
+            if (await self._hidden(ctx, note)).left:
                 self._blocked[note.id] = holds
 
     async def explain_delay(self, note: Note) -> Literal["lag", "hold"] | None:

@@ -12,6 +12,7 @@ from mnemolog.service.person_erasure import ErasablePeople
 _HEAD_START = 10 * SECOND
 """How long an erasure is left to the call that began it. Both at once would only send commands twice."""
 _HOLDS_EVERY = 600 * SECOND
+_PROBE_EVERY = 60 * SECOND
 
 
 class PeopleUpkeep:
@@ -19,11 +20,13 @@ class PeopleUpkeep:
 
     def __init__(self, propose: Propose, store: Store, partitions: int = 1) -> None:
         self._people = ErasablePeople(CommandBus(propose, secrets.token_bytes), store, partitions)
-        self._extended = 0
+        self._extended = self._probed = 0
 
     async def step(self, now: int) -> None:
         """Do what is due."""
-        await self._people.resume(before=now - _HEAD_START)
+        if probe := abs(now - self._probed) > _PROBE_EVERY:
+            self._probed = now
+        await self._people.resume(before=now - _HEAD_START, probe=probe)
         if abs(now - self._extended) > _HOLDS_EVERY:
             await self.extend_holds()
             self._extended = now

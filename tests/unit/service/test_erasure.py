@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from mnemolog.domain.aggregates.person import Extent
 from mnemolog.domain.ports.usage import UsageRecord, UsageScope, UsageWanted
 from mnemolog.domain.values.ids import make_id
 from mnemolog.service.bus import propose_each
@@ -148,3 +149,16 @@ def test_a_tenant_goes_in_steps_and_a_key_keeps_its_edge(office):
         asyncio.run(office.services.ports.people.resume())
     assert reasons == ["time", "time", None, None, None]
     assert (office.read_log().count("OLD"), office.read_log().count("NEW")) == (0, 5)
+
+
+def test_an_interrupted_erasure_goes_on_although_an_idle_partition_ends_with_a_marker(office):
+    people = office.services.ports.people
+    for partition in office.log._partitions:
+        partition.following_command += 1
+    edge = asyncio.run(people.edges.take(office.command_ends))
+    asyncio.run(people.begin(make_context(), "ann", Extent(edge=edge), None))
+    office.project()
+    asyncio.run(people.resume(probe=False))
+    assert "diary" in office.read_log()
+    asyncio.run(people.resume())
+    assert "diary" not in office.read_log()
