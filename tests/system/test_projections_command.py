@@ -21,6 +21,7 @@ from tests.brokers import Kafka
 from tests.killing.processes import PATIENCE, Deployment
 from tests.redis_stores import forged
 from tests.servers_redis import RedisServer
+from tests.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 
@@ -50,6 +51,7 @@ def deployment(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     nodes = [found.nodes[0], found.nodes[2]]
     for node in nodes:
         node.start()
+    until(lambda: all(node.partitions() == dict.fromkeys(range(4), "works") for node in nodes))
     yield found
     for node in nodes:
         node.stop()
