@@ -104,6 +104,16 @@ class Folder:
         except sqlite3.DatabaseError as error:
             raise damaged(self.database, error) from error
 
+    @contextmanager
+    def translate_damage(self) -> Iterator[None]:
+        """Raise Corrupt for a damaged page, which any read may be the first to meet. Other errors pass."""
+        try:
+            yield
+        except sqlite3.DatabaseError as error:
+            if type(error) is not sqlite3.DatabaseError:  # its subclasses are for locks, full disks and wrong SQL
+                raise
+            raise damaged(self.database, error) from error
+
     def _check_there(self) -> None:
         """Raise Corrupt if the file is missing or empty, because SQLite would start a new one.
 
@@ -229,7 +239,7 @@ def existing(settings: Settings) -> Folder:
 def check_clock(folder: Folder) -> None:
     """Check the clock against the newest entry of the log, and log a warning if they do not match.
 
-    Raises Unavailable if the clock is certainly wrong.
+    Raises Unavailable if the clock is certainly wrong, Corrupt if that entry cannot be read.
     """
     log = folder.log()
 
@@ -240,7 +250,8 @@ def check_clock(folder: Folder) -> None:
         finally:
             await log.close()
 
-    at, last = now(), asyncio.run(newest())
+    with folder.translate_errors():
+        at, last = now(), asyncio.run(newest())
     if at < EARLIEST and last > at:
         message = (
             f"the machine's clock says {to_text(at)}, and the log's last entry is of {to_text(last)}; set the clock,"

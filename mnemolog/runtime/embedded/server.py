@@ -26,7 +26,7 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
     folder = Folder(settings.data)
     signatory = Signatory(settings)
     signatory.ready()
-    with claim_for_server(settings, folder), bound(settings) as listening:
+    with folder.translate_damage(), claim_for_server(settings, folder), bound(settings) as listening:
         check_clock(folder)
         first = wanted(settings, folder)
         parts = Parts(settings, folder, signatory)
