@@ -38,13 +38,20 @@ _MEANT = {
 _ANYWHERE = {"--data", "--config"}
 _TAKES_A_FILE = {"publish", "import", "backup", "restore"}
 _OPTION = re.compile(r"(--|[\u2013\u2014]{1,2})([A-Za-z][A-Za-z_-]*)(=.*)?", re.DOTALL)
+_DASHED_TOKEN = re.compile(r"-[\w-]{42}")
+"""One token in 64 begins with a dash, and would be taken for an option."""
 _CHOICE = re.compile(r"invalid choice: '(.*?)' \(choose from (.*)\)", re.DOTALL)
 
 
 def as_meant(arguments: Sequence[str], commands: Collection[str]) -> list[str]:
     """Return the arguments in their normal form."""
     ended = arguments.index("--") if "--" in arguments else len(arguments)
-    given = [_option(one) for one in arguments[:ended]]
+    given: list[str] = []
+    for one in arguments[:ended]:
+        if given[-1:] == ["--token"] and _DASHED_TOKEN.match(one):
+            given[-1] += f"={one}"
+        else:
+            given.append(_option(one))
     before: list[str] = []
     while given and given[0].partition("=")[0] in _ANYWHERE:
         count = 1 if "=" in given[0] else 2

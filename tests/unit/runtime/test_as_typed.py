@@ -128,3 +128,9 @@ def test_a_terminal_that_is_not_utf_8_shows_what_it_can(
     sys.stdout.write("\U0001f44d café")
     sys.stdout.flush()
     assert raw.getvalue() == printed
+
+
+@pytest.mark.parametrize("token", ["-" + "a1" * 21, "--a" + "_b" * 20])
+def test_a_token_may_begin_with_a_dash(token: str) -> None:
+    given = as_meant(["undo", "--of", "x", "--token", token], ["undo"])
+    assert parser(given).parse_args(given).token == token
