@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import multiprocessing
+import os
 import queue
+import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
 from contextlib import contextmanager
 from dataclasses import dataclass
+from multiprocessing.managers import SyncManager
 from typing import Any, TypeVar
 
 from mnemolog.domain.ports.audit import OnProgress
@@ -64,8 +67,10 @@ class Processes:
 def processes(jobs: int, told: OnProgress) -> Iterator[Processes]:
     """Start processes at once. Raises Unavailable if one is killed."""
     context = multiprocessing.get_context("spawn")
+    manager = SyncManager(ctx=context)
+    manager.start(_set_up_child)
     try:
-        with context.Manager() as manager, ProcessPoolExecutor(jobs, context, setup.set_up) as pool:
+        with manager, ProcessPoolExecutor(jobs, context, _set_up_child) as pool:
             for _ in range(jobs):
                 pool.submit(begin)
             yield Processes(pool, manager.Queue(), told)
@@ -74,6 +79,18 @@ def processes(jobs: int, told: OnProgress) -> Iterator[Processes]:
             "one of its processes was killed, perhaps because there was too little memory; try again with --jobs 1"
         )
         raise Unavailable(message) from error
+
+
+def _set_up_child() -> None:
+    setup.set_up()
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
+
+
+def _exit_with_parent() -> None:
+    """A parent that is killed cannot stop its pool, which would wait for work forever."""
+    if parent := multiprocessing.parent_process():
+        parent.join()
+        os._exit(1)
 
 
 def begin() -> None:

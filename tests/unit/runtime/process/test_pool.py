@@ -1,0 +1,18 @@
+"""The processes of an audit or a rebuild end with the command."""
+
+import subprocess
+import sys
+
+PROGRAM = """
+import os
+from mnemolog.runtime.process import pool
+with pool.processes(2, print) as several:
+    print(several.pool.submit(abs, -7).result(), flush=True)
+    os._exit(9)
+"""
+
+
+def test_no_process_outlives_a_killed_command():
+    """They have inherited the pipes, so reading ends only when the last of them has."""
+    ended = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, check=False, timeout=120)
+    assert (ended.returncode, ended.stdout) == (9, b"7\n")
