@@ -129,10 +129,10 @@ def bare_commits(path: Path) -> list[float]:
     return sorted(found)
 
 
-def resident(pid: int) -> float:
+def resident(pid: int, field: str = "VmRSS") -> float:
     """Return the resident memory of a process in MiB; 0 if the system does not provide it."""
     try:
         lines = Path(f"/proc/{pid}/status").read_text("utf-8").splitlines()
     except OSError:
         return 0
-    return round(next(int(line.split()[1]) for line in lines if line.startswith("VmRSS")) / 1024)
+    return round(sum(int(line.split()[1]) for line in lines if line.startswith(field)) / 1024)

@@ -10,6 +10,8 @@ import asyncio
 import itertools
 import os
 import statistics
+import subprocess
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -19,12 +21,13 @@ from bench.filling import AGENT, TENANT, filling, sentences
 from mnemolog import Memory
 from mnemolog.domain.aggregates.memory import AddMemory, NewMemory, Owner
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
+from mnemolog.runtime.process.server_process import ServerProcess, run_json
 
 MEMORIES, OF_ONE, PEOPLE = 1_000_000, 100_000, 10_000
 _AT_ONCE = 500
 _ROUNDS = 30
 _TOPICS = 10
+_PATIENCE = 900
 
 
 def people(path: Path) -> dict[str, float]:
@@ -40,7 +43,7 @@ def people(path: Path) -> dict[str, float]:
     token = run_json("tokens", "create", "--tenant", TENANT, "--data", str(path))["token"]
     server = ServerProcess(path).wait_ready()
     try:
-        with Memory(server.url, token=token) as memory:
+        with Memory(server.url, token=token, patience=_PATIENCE) as memory:
             start = time.perf_counter()
             while memory.search("tea", user=f"person {PEOPLE - 1}").missing:  # who has the last memory
                 time.sleep(1)
@@ -51,7 +54,7 @@ def people(path: Path) -> dict[str, float]:
         found["restart until writes and reads are taken, s"] = round(time.perf_counter() - start, 2)
         server.wait_ready()
         found["restart until searches are answered, s"] = round(time.perf_counter() - start, 2)
-        with Memory(server.url, token=token) as memory:
+        with Memory(server.url, token=token, patience=_PATIENCE) as memory:
             found |= _asked(memory)
             found["server's resident memory, MiB"] = resident(server.pid)
             start = time.perf_counter()
@@ -59,10 +62,25 @@ def people(path: Path) -> dict[str, float]:
             found[f"everything known of who has {OF_ONE:,} erased, s"] = round(time.perf_counter() - start, 1)
     finally:
         server.stop()
-    start = time.perf_counter()
-    run("audit", "verify", "--data", str(path))
-    found["log, decisions, views and vectors verified, s"] = round(time.perf_counter() - start)
-    return found
+    sys.stderr.write(f"Before verifying, which takes long: {found}\n")
+    return found | _verify(path)
+
+
+def _verify(path: Path) -> dict[str, float]:
+    """Measure `audit verify` in one process. Its memory is without mapped files, which the system can take back."""
+    command = [sys.executable, "-m", "mnemolog.runtime.cli", "audit", "verify", "--jobs", "1", "--data", str(path)]
+    start, sizes = time.perf_counter(), []
+    with subprocess.Popen(command) as verifying:  # noqa: S603 -- our own
+        while verifying.poll() is None:
+            sizes.append(resident(verifying.pid, "RssAnon"))
+            time.sleep(0.5)
+    if verifying.returncode:
+        raise subprocess.CalledProcessError(verifying.returncode, command)
+    return {
+        "log, decisions, views and vectors verified, s": round(time.perf_counter() - start),
+        "memory while verifying, median MiB": statistics.median(sizes),
+        "memory while verifying, most MiB": max(sizes),
+    }
 
 
 def _asked(memory: Memory) -> dict[str, float]:
