@@ -122,6 +122,20 @@ def test_what_is_removed_is_gone(opened: Opened) -> None:
     assert left == [used(1_000), used(1_001, UsageScope("bot", "bob"))]
 
 
+def test_several_selections_are_removed_together(opened: Opened) -> None:
+    records = [used(n, UsageScope("bot", f"user-{n}")) for n in range(12)]
+
+    async def remove(usage: Usage) -> None:
+        await usage.write(records)
+        assert await usage.remove() == 0
+        owners = [UsageWanted("acme", "bot", f"user-{n}") for n in range(6)]
+        people = [UsageWanted("acme", invoker=f"user-{n}") for n in range(4, 9)]
+        assert await usage.remove(*owners, *people) == 9
+        assert await usage.records(UsageWanted()) == records[9:]
+
+    run(opened, remove)
+
+
 def test_the_last_use_of_a_credential_stays(opened: Opened) -> None:
     """One entry for each, the newest; beside the records and not among them, and no erasure takes it."""
     uses = [LastUse("acme", "token/a", NOON), LastUse("acme", "client/é", NOON), LastUse("bolt", "token/a", NOON)]

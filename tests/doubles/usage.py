@@ -27,9 +27,9 @@ class MemoryUsage:
         """Return the number of matching records."""
         return len(await self.records(wanted))
 
-    async def remove(self, wanted: UsageWanted) -> int:
+    async def remove(self, *selections: UsageWanted) -> int:
         """Delete the matching records; return their number."""
-        gone = await self.records(wanted)
+        gone = {record for wanted in selections for record in await self.records(wanted)}
         for record in gone:
             del self._kept[record.key]
         return len(gone)

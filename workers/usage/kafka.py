@@ -13,6 +13,7 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from aiokafka import AIOKafkaProducer, ConsumerRecord, TopicPartition
 from aiokafka.errors import KafkaError
@@ -48,11 +49,7 @@ class KafkaUsage:
 
     async def records(self, wanted: UsageWanted, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first. Raises Unavailable."""
-        found: dict[bytes, UsageRecord] = {}
-        slot, all_of_them = wanted.slot, range(self._cluster.partitions)
-        for partition in all_of_them if slot is None else [partition_of(slot, self._cluster.partitions)]:
-            await self._read(partition, lambda record: _take(record.key, record.value, wanted, found))
-        return in_order(found.values(), limit)
+        return in_order(await self._find_records([wanted]), limit)
 
     async def count(self, wanted: UsageWanted) -> int:
         """Return the number of matching records. Raises Unavailable."""
@@ -65,15 +62,15 @@ class KafkaUsage:
 
         def take(record: ConsumerRecord) -> None:
             counts[record.partition] += record.value is None and record.key in found
-            _take(record.key, record.value, wanted, found)
+            _take_record([wanted], found, record)
 
         for partition in range(self._cluster.partitions):
             await self._read(partition, take)
         return counts
 
-    async def remove(self, wanted: UsageWanted) -> int:
+    async def remove(self, *selections: UsageWanted) -> int:
         """Write a null record for each matching record; return their number. Raises Unavailable."""
-        gone = await self.records(wanted)
+        gone = await self._find_records(selections)
         await self._send([(self._partition(record.key), record.key.encode(), None) for record in gone])
         return len(gone)
 
@@ -99,6 +96,17 @@ class KafkaUsage:
         if self._producer is not None:
             await let_go(self._producer.stop)
             self._producer = None
+
+    async def _find_records(self, selections: Sequence[UsageWanted]) -> list[UsageRecord]:
+        """Read each partition at most once, however many selections concern it."""
+        found: dict[bytes, UsageRecord] = {}
+        partitions = self._cluster.partitions
+        for partition in range(partitions):
+            if here := [
+                one for one in selections if one.slot is None or partition_of(one.slot, partitions) == partition
+            ]:
+                await self._read(partition, partial(_take_record, here, found))
+        return list(found.values())
 
     def _partition(self, key: str) -> int:
         return partition_of(slot_in(key), self._cluster.partitions)
@@ -157,7 +165,8 @@ class KafkaUsage:
             await let_go(consumer.stop)
 
 
-def _take(key: bytes | None, value: bytes | None, wanted: UsageWanted, found: dict[bytes, UsageRecord]) -> None:
+def _take_record(selections: Sequence[UsageWanted], found: dict[bytes, UsageRecord], read: ConsumerRecord) -> None:
+    key, value = read.key, read.value
     if key is None or key == _MARK or key.startswith(_USE):
         return
     found.pop(key, None)
@@ -168,7 +177,7 @@ def _take(key: bytes | None, value: bytes | None, wanted: UsageWanted, found: di
     except (Malformed, UnicodeError) as error:
         _log.warning("skipped a usage record that cannot be read: %s", error)
         return
-    if wanted.fits(record):
+    if any(wanted.fits(record) for wanted in selections):
         found[key] = record
 
 

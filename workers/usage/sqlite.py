@@ -71,8 +71,12 @@ class SqliteUsage:
             (count,) = self._database.execute(f"SELECT count(*) FROM {those}", values).fetchone()  # noqa: S608
         return int(count)
 
-    async def remove(self, wanted: UsageWanted) -> int:
-        """Delete the matching records, a few at a time, so that others can write in between; return their number."""
+    async def remove(self, *selections: UsageWanted) -> int:
+        """Delete the matching records; return their number."""
+        return sum([await self._delete_records(wanted) for wanted in selections])
+
+    async def _delete_records(self, wanted: UsageWanted) -> int:
+        """Delete a few at a time, so that others can write in between."""
         those, values = _those(wanted)
         sql = f"DELETE FROM usage WHERE key IN (SELECT key FROM {those} LIMIT {_AT_ONCE})"  # noqa: S608
         total = 0

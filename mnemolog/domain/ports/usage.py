@@ -131,8 +131,8 @@ class Usage(Protocol):
         """Count records."""
         ...
 
-    async def remove(self, wanted: UsageWanted) -> int:
-        """Remove records permanently (from a topic by null records); return how many."""
+    async def remove(self, *selections: UsageWanted) -> int:
+        """Remove the records of all selections permanently (from a topic by null records); return how many."""
         ...
 
     async def write_uses(self, uses: Sequence[LastUse]) -> None:

@@ -97,23 +97,21 @@ class UsageErasing:
                 await self.take(records, partition)
                 at[partition] = records[-1].offset + 1 if records else end  # only Kafka's markers were left
         now = self._clock()
-        for one in [one for one in self._again if one.due <= now]:
-            await self._usage.remove(one.wanted)
-            self._again.remove(one)
+        await self._usage.remove(*(one.wanted for one in self._again if one.due <= now))
+        self._again = [one for one in self._again if one.due > now]
         self.keep()
 
     async def take(self, records: Iterable[FactRecord], partition: int = 0) -> None:
         """Delete the usage records that belong to the data that these facts erase."""
-        for record in records:
-            wanted = usage_gone(record)
-            if wanted is None:
-                continue
-            if self._forget is not None:
+        gone = [(record.offset, wanted) for record in records if (wanted := usage_gone(record))]
+        if not gone:
+            return
+        if self._forget is not None:
+            for _, wanted in gone:
                 self._forget(wanted)
-            await self._usage.remove(wanted)
-            if self._forget is None:
-                due = (wanted.before or 0) + HOUR + _SLACK
-                self._again.append(_Again(due, partition, record.offset, wanted))
+        await self._usage.remove(*(wanted for _, wanted in gone))  # together, since on Kafka that reads the topic
+        if self._forget is None:
+            self._again += [_Again((one.before or 0) + HOUR + _SLACK, partition, offset, one) for offset, one in gone]
 
     def reached(self, offset: int) -> None:
         """Report that the facts of the only partition have been passed to `take` up to an offset."""
