@@ -8,8 +8,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
-from typing import cast
+from collections.abc import Callable, Sequence
+from typing import Any, cast
 
 from mnemolog.domain.erasure.owner import shown
 from mnemolog.domain.ports.queries import (
@@ -220,13 +220,13 @@ class StoreQueries:
 
     # ---- credentials -------------------------------------------------------------------------------------------------
 
-    async def clients(self, identifier: str, tenant: str | None = None) -> Sequence[ClientRow]:
-        """Return the valid clients with this id: at most one for each tenant. With `tenant`, only its own."""
-        index = names.index("client", identifier)
-        if tenant is None:
-            return cast("Sequence[ClientRow]", await self._find_credentials(index))
-        page = await self._store.page(self._of_slot(slot_of(tenant)), index)
-        return [cast("ClientRow", row) for _, _, row in page if row["tenant"] == tenant]
+    async def client(self, tenant: str, identifier: str) -> ClientRow | None:
+        """Return a tenant's valid client, or None."""
+        return cast("ClientRow | None", await self._read_credential(tenant, names.index("client", identifier)))
+
+    async def find_client(self, identifier: str, accept: Callable[[ClientRow], bool]) -> ClientRow | None:
+        """Return the newest valid client of any tenant that has this id and is accepted, or None."""
+        return cast("ClientRow | None", await self._find_credential(names.index("client", identifier), accept))
 
     async def token(self, sha256: str) -> TokenRow | None:
         """Return the valid API token with this hash, or None.
@@ -236,16 +236,16 @@ class StoreQueries:
         index, partition = names.index("token", sha256), self._token_partitions.get(sha256)
         if partition is not None and (page := await self._store.page(partition, index, limit=1)):
             return cast("TokenRow", page[0][2])
-        if not (rows := await self._find_credentials(index)):
+        if (row := await self._find_credential(index)) is None:
             return None
         if len(self._token_partitions) >= _REMEMBERED_TOKENS:
             self._token_partitions.clear()
-        self._token_partitions[sha256] = self._of_slot(slot_of(rows[0]["tenant"]))
-        return cast("TokenRow", rows[0])
+        self._token_partitions[sha256] = self._of_slot(slot_of(row["tenant"]))
+        return cast("TokenRow", row)
 
-    async def keys(self, identifier: str) -> Sequence[KeyRow]:
-        """Return the valid keys with this id: at most one for each tenant."""
-        return cast("Sequence[KeyRow]", await self._find_credentials(names.index("key", identifier)))
+    async def key(self, tenant: str, identifier: str) -> KeyRow | None:
+        """Return a tenant's valid key, or None."""
+        return cast("KeyRow | None", await self._read_credential(tenant, names.index("key", identifier)))
 
     async def all_clients(self, tenant: str | None = None) -> Sequence[ClientRow]:
         """Return the valid clients of a tenant, or of all."""
@@ -292,13 +292,17 @@ class StoreQueries:
     def _select_memories(self, tenant: str, wanted: Filter) -> SelectedMemories:
         return SelectedMemories(self._store, self._partitions, tenant, wanted, time.time_ns() // 1_000)
 
-    async def _find_credentials(self, index: str) -> Sequence[Row]:
+    async def _read_credential(self, tenant: str, index: str) -> Row | None:
+        page = await self._store.page(self._of_slot(slot_of(tenant)), index)
+        return next((row for _, _, row in page if row["tenant"] == tenant), None)
+
+    async def _find_credential(self, index: str, accept: Callable[[Any], bool] = bool) -> Row | None:
         """Ask all partitions. One that cannot answer raises Unavailable only if no other has such a credential."""
         failures: list[Unavailable] = []
 
         async def read(partition: int) -> Sequence[Row]:
             try:
-                return [row for _, _, row in await self._store.page(partition, index)]
+                return [row for _, _, row in await self._store.page(partition, index) if accept(row)]
             except Unavailable as error:
                 failures.append(error)
                 return []
@@ -306,7 +310,7 @@ class StoreQueries:
         rows = [row for page in await gather(map(read, range(self._partitions))) for row in page]
         if failures and not rows:
             raise failures[0]
-        return sorted(rows, key=lambda row: row["created"])
+        return max(rows, key=lambda row: row["created"], default=None)
 
     async def _list_credentials(self, what: str, tenant: str | None) -> Sequence[Row]:
         if tenant is None:

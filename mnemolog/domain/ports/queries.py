@@ -6,7 +6,7 @@ messages is the caller's JSON text, which `contains` filters search.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, NamedTuple, NotRequired, Protocol, TypedDict, TypeVar
 
@@ -359,8 +359,15 @@ class Queries(Protocol):
         """Return the events with these sequence ids, in this order."""
         ...
 
-    async def clients(self, identifier: str, tenant: str | None = None) -> Sequence[ClientRow]:
-        """Return the valid clients with this id: at most one per tenant. With `tenant`, only its own."""
+    async def client(self, tenant: str, identifier: str) -> ClientRow | None:
+        """Return a tenant's valid client, or None."""
+        ...
+
+    async def find_client(self, identifier: str, accept: Callable[[ClientRow], bool]) -> ClientRow | None:
+        """Return the newest valid client of any tenant that has this id and is accepted, or None.
+
+        Raises Unavailable instead of returning None if it may be in a partition that cannot be read.
+        """
         ...
 
     async def token(self, sha256: str) -> TokenRow | None:
@@ -375,8 +382,8 @@ class Queries(Protocol):
         """Return the valid API tokens of a tenant."""
         ...
 
-    async def keys(self, identifier: str) -> Sequence[KeyRow]:
-        """Return the valid keys with this id: at most one per tenant."""
+    async def key(self, tenant: str, identifier: str) -> KeyRow | None:
+        """Return a tenant's valid key, or None."""
         ...
 
     async def reached(self, position: Position, slot: int) -> bool:

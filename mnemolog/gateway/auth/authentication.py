@@ -136,13 +136,15 @@ def has_expired(gateway: Gateway, row: ClientRow | TokenRow) -> bool:
 
 async def _by_client(gateway: Gateway, credential: str) -> Principal | None:
     claims = _claims(gateway, credential)
-    if claims is None:
+    return None if claims is None else await find_client_principal(gateway, claims["sub"], claims)
+
+
+async def find_client_principal(gateway: Gateway, client: str, claims: dict[str, Any]) -> Principal | None:
+    """Return whom verified claims stand for, unless the client has expired, or was revoked or made anew since."""
+    row = await gateway.ports.queries.client(claims["zone"], client)
+    if row is None or row["created"] != claims["made"] or has_expired(gateway, row):
         return None
-    for row in await gateway.ports.queries.clients(claims["sub"], claims["zone"]):
-        if row["tenant"] == claims["zone"] and row["created"] == claims["made"] and not has_expired(gateway, row):
-            rights = client_rights(row["roles"], admin=row["admin"])
-            return Principal(claims["tenant"], f"client/{row['id']}", rights=rights)
-    return None
+    return Principal(claims["tenant"], f"client/{row['id']}", rights=client_rights(row["roles"], admin=row["admin"]))
 
 
 def _claims(gateway: Gateway, credential: str) -> dict[str, Any] | None:

@@ -104,11 +104,10 @@ async def matching(gateway: Gateway, credentials: ClientCredentials) -> ClientRo
     given = hashlib.sha256(credentials.secret.encode(errors="replace")).hexdigest()
     if not _CLIENT_ID.fullmatch(credentials.client):
         return None
-    found = None
-    for row in await gateway.ports.queries.clients(credentials.client):
-        if hmac.compare_digest(row["secret_sha256"], given) and not authentication.has_expired(gateway, row):
-            found = row
-    return found
+    return await gateway.ports.queries.find_client(
+        credentials.client,
+        lambda row: hmac.compare_digest(row["secret_sha256"], given) and not authentication.has_expired(gateway, row),
+    )
 
 
 def _for_nobody(gateway: Gateway) -> dict[str, object]:

@@ -21,11 +21,11 @@ import jwt
 from starlette.requests import Request
 from starlette.responses import Response
 
-from mnemolog.domain.aggregates.access import RIGHTS, client_rights, token_rights, user_in
+from mnemolog.domain.aggregates.access import RIGHTS, token_rights, user_in
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.auth import oauth
-from mnemolog.gateway.auth.authentication import NOBODY, AuthScheme, authenticate, has_expired
+from mnemolog.gateway.auth.authentication import NOBODY, AuthScheme, authenticate, find_client_principal, has_expired
 from mnemolog.gateway.auth.identity import asked_tenant
 from mnemolog.gateway.call import Call, Gateway
 from mnemolog.gateway.console.issuer_login import LONGEST, IssuerLogin, Spent
@@ -194,13 +194,7 @@ class ConsoleAuth:
             if user is None and row.get("user_sha256") is not None:
                 return None
             return Principal(row["tenant"], f"token/{row['id']}", user, token_rights(user, row["roles"]))
-        for one in await self._gateway.ports.queries.clients(claims["client"], claims["zone"]):
-            if (one["tenant"], one["created"]) == (claims["zone"], claims["made"]) and not has_expired(
-                self._gateway, one
-            ):
-                rights = client_rights(one["roles"], admin=one["admin"])
-                return Principal(claims["tenant"], f"client/{one['id']}", rights=rights)
-        return None
+        return await find_client_principal(self._gateway, claims["client"], claims)
 
     def _find_issuer_principal(self, claims: dict[str, Any]) -> Principal | None:
         """Return whom an issuer let in, or None if the settings no longer trust it, or not with this tenant."""

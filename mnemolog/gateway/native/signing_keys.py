@@ -47,12 +47,12 @@ async def renew(call: Call) -> Response:
     if at is None or abs(at - call.ports.clock()) > AHEAD:
         raise Problem(Failure.UNAUTHENTICATED, _NOT_NOW)
     identifier: str = call.request.path_params["key"]
-    for row in await call.ports.queries.keys(identifier):
-        message = renewal_message(asked.tenant, identifier, asked.time)
-        if row["tenant"] == asked.tenant and verified(row["public_key"], message, asked.signature):
-            grant, ends = call.gateway.grants(row["tenant"], row["actor"], row["id"], row["public_key"])
-            return answer({"grant": grant, "ends": ends}, headers={"cache-control": "no-store"})
-    raise Problem(Failure.UNAUTHENTICATED, _NOT_SIGNED)
+    row = await call.ports.queries.key(asked.tenant, identifier)
+    message = renewal_message(asked.tenant, identifier, asked.time)
+    if row is None or not verified(row["public_key"], message, asked.signature):
+        raise Problem(Failure.UNAUTHENTICATED, _NOT_SIGNED)
+    grant, ends = call.gateway.grants(row["tenant"], row["actor"], row["id"], row["public_key"])
+    return answer({"grant": grant, "ends": ends}, headers={"cache-control": "no-store"})
 
 
 GRANTING = (

@@ -352,19 +352,23 @@ class World:
         del tenant
         return [self.written.get(session, {}).get(sequence) for sequence in sequences]
 
-    async def clients(self, identifier: str, _tenant: str | None = None) -> Sequence[ClientRow]:
-        """Return the clients with an id."""
+    async def client(self, tenant: str, identifier: str) -> ClientRow | None:
+        """Return a tenant's client."""
+        return await self.find_client(identifier, lambda row: row["tenant"] == tenant)
+
+    async def find_client(self, identifier: str, accept) -> ClientRow | None:
+        """Return the newest accepted client with an id."""
         if self.away:
             raise Unavailable
-        return self.clients_by_id.get(identifier, [])
+        return next(filter(accept, reversed(self.clients_by_id.get(identifier, []))), None)
 
     async def token(self, sha256: str) -> TokenRow | None:
         """Return an API token."""
         return self.tokens.get(sha256)
 
-    async def keys(self, identifier: str) -> Sequence[KeyRow]:
-        """Return the keys with an id."""
-        return self.keys_by_id.get(identifier, [])
+    async def key(self, tenant: str, identifier: str) -> KeyRow | None:
+        """Return a tenant's key."""
+        return next((row for row in self.keys_by_id.get(identifier, []) if row["tenant"] == tenant), None)
 
     async def reached(self, position: Position, slot: int) -> bool:
         """Tell that the views have come there, after a number of looks."""

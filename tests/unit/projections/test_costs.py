@@ -93,10 +93,13 @@ def test_a_credential_needs_only_its_own_partition():
     assert asyncio.run(queries.token(sha256))
     store.asked.clear()
     assert asyncio.run(queries.token(sha256))
-    assert asyncio.run(queries.clients("sb", "acme"))
+    assert asyncio.run(queries.client("acme", "sb"))
     assert store.asked == [home, home]
     with pytest.raises(Unavailable):
         asyncio.run(queries.token("may be in a lost partition"))
+    assert asyncio.run(queries.find_client("sb", lambda row: row["tenant"] == "acme"))
+    with pytest.raises(Unavailable):
+        asyncio.run(queries.find_client("sb", lambda row: row["tenant"] == "with the same id in a lost partition"))
     line.say(wishes.revoke_token())
     line.project()
     store.lost.clear()

@@ -274,9 +274,9 @@ def test_credentials_and_policies_are_found_wherever_they_lie(both: tuple[Deploy
     """A client by its id over all tenants, a policy also where none was ever set."""
 
     async def asked(here: Deployment) -> None:
-        found = [row["tenant"] for n in range(3) for row in await here.queries.clients(f"client{n}")]
+        found = [row["tenant"] for n in range(3) if (row := await here.queries.find_client(f"client{n}", bool))]
         assert found == ["t0", "t1", "t2"]
-        assert await here.queries.clients("client9") == []
+        assert await here.queries.find_client("client9", bool) is None
         assert len(await here.queries.all_clients()) == 3
         assert await here.queries.token("ab" * 32) is None
         assert set((await here.queries.policy("t0")).values()) == {None}
