@@ -24,8 +24,9 @@ class Cost(NamedTuple):
     sent: int
 
 
-def list_all_reads(ids, erasure):
-    paths = [f"erasures/{erasure}", f"erasures/{erasure}/receipt", "overview", "principals", "usage?limit=1"]
+def list_all_reads(ids, erasures):
+    paths = [f"erasures/{erasure}{part}" for erasure in erasures for part in ("", "/receipt")]
+    paths += ["overview", "principals", "usage?limit=1"]
     return [
         *list_reads(**ids),
         *(("GET", f"/audit/{path}", None) for path in paths),
@@ -43,7 +44,7 @@ def list_all_reads(ids, erasure):
 
 
 def test_every_route_that_reads_is_measured():
-    reads = list_all_reads(dict.fromkeys(("memory", "message", "space", "session"), "id"), "id")
+    reads = list_all_reads(dict.fromkeys(("memory", "message", "space", "session"), "id"), ["id"])
     measured = [f"{method} {path.partition('?')[0]}" for method, path, _ in reads]
     routes = [f"{one.method} {one.path}" for one in operations() if one.effect == "read" or "/audit/" in one.path]
     patterns = {route: re.compile(re.sub(r"\\{\w+\\}", "[^/]+", re.escape(route))) for route in routes}
@@ -86,14 +87,16 @@ def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
 
     def measure_all():
         write(http, "POST", "/v1/memories/search", {"agentID": "assistant", "invokerID": "user-0-0", "query": "x" * 5})
-        costs = {f"{read[1]} {read[2] or ''}".strip(): measure([read] * 2) for read in list_all_reads(ids, erasure)}
+        costs = {f"{read[1]} {read[2] or ''}".strip(): measure([read] * 2) for read in list_all_reads(ids, erasures)}
         leavers = [write(http, "POST", "/memories", {"user": user, "text": "x"})["user"] for user in ("cy", "di", "ed")]
         return costs | {"forget": measure([("DELETE", f"/people/{user}") for user in leavers])}
 
     with running(None, "worker", "all", **settings) as worker, serving(None, "--no-auth", **settings) as http:
         ids = store_ann(http)
         write(http, "POST", "/memories", {"user": "bob", "text": "x"})
-        erasure = write(http, "DELETE", "/people/bob")["id"]
+        memory = write(http, "POST", "/memories", {"user": "ann", "text": "x"})["id"]
+        http.delete(f"/memories/{memory}").raise_for_status()
+        erasures = [write(http, "DELETE", "/people/bob")["id"], memory]
         store_others(http, ids["space"], range(8))
         small = measure_all()
         store_others(http, ids["space"], range(8, 80))

@@ -35,6 +35,8 @@ class ErasureReceipts:
         own: Vectors | None,
         key: Callable[[], HeadKey],
         hurry: Callable[[], None] | None = None,
+        *,
+        read_commands: bool = True,
     ) -> None:
         async def count_rows(partition: int, keys: Sequence[str]) -> int:
             return sum(row is not None for row in await store.rows(partition, keys))
@@ -45,6 +47,7 @@ class ErasureReceipts:
             lambda: deployment.all_vectors()[0 if own is None else 1 :],
             None if own is None else own.stored,
             FactIndex(store, deployment.partitions),
+            read_commands,
         )
         self._key, self._hurry = key, hurry
         self._one = asyncio.Lock()

@@ -88,7 +88,9 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                 return await page(watch.metrics, roles)
 
             own = None if settings.qdrant else models
-            receipts = ErasureReceipts(where, held.store, own, lambda: receipt_key(settings, token_key))
+            receipts = ErasureReceipts(
+                where, held.store, own, lambda: receipt_key(settings, token_key), read_commands=False
+            )
             backend = Backend(
                 settings=settings,
                 deployment=where,

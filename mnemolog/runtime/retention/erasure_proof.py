@@ -63,7 +63,8 @@ class Inspector:
     """Searches a deployment.
 
     `closed_indexes` lists the vector indexes that this process does not have open; `find_points` asks the one that it
-    has. Without `facts`, whole partitions are read: an auditor need not trust the views.
+    has. Without `facts`, whole partitions are read: an auditor need not trust the views. Unless it may
+    `read_commands`, all commands from before an erasure count as left, as they do for a person.
     """
 
     deployment: Deployment
@@ -71,6 +72,7 @@ class Inspector:
     closed_indexes: Callable[[], Iterable[OpenIndex]]
     find_points: Callable[[Sequence[str]], Awaitable[Sequence[str]]] | None = None
     facts: FactIndex | None = None
+    read_commands: bool = True
 
     async def inspect(self, named: str, event: int | None = None, *, tenant: str | None = None) -> Inspection:
         """Search for a stream, by its name or an id in it; `event` names one event of a session.
@@ -86,7 +88,7 @@ class Inspector:
         if found.wide:
             some = range(partitions) if found.slots is None else {partition_of(one, partitions) for one in found.slots}
             await self._read(found.tenant, found.slots, lambda log: scan_slots(log, some, found))
-        else:
+        elif self.read_commands:
             commands = await self._read("", (), lambda log: commands_left(log, home, scan))
         remains, unseen = [await self._search_views(found.things)], list[str]()
         if memories := sorted(own_id(one) for one in found.things if kind_of(one) == "memory"):
