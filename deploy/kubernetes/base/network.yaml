@@ -64,14 +64,14 @@ spec:
   egress:
     - ports: [{protocol: TCP, port: 443}]
 ---
-# Extraction asks a language model (MNEMOLOG_EXTRACT_URL). Limit this to its address in an overlay.
+# Extraction and gateways ask a language model (MNEMOLOG_EXTRACT_URL). Limit this to its address in an overlay.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: language-model
 spec:
   podSelector:
-    matchLabels: {app.kubernetes.io/component: extraction}
+    matchExpressions: [{key: app.kubernetes.io/component, operator: In, values: [extraction, gateway]}]
   policyTypes: [Egress]
   egress:
     - ports: [{protocol: TCP, port: 443}]
