@@ -279,13 +279,13 @@ class EdgeVectors:
         if top < 1:
             return []
         whose = owner(scope)
-        some = None if among is None else {uuid.UUID(identifier) for identifier in among}
+        some = None if among is None else set(among)
         if self._state.busy:
             return await asyncio.to_thread(self._search, whose, query, top, some)
         # The engine keeps Python's global lock while it searches, so another thread would only add its own time.
         return self._search(whose, query, top, some)
 
-    def _search(self, whose: str, query: NDArray[np.float32], top: int, some: set[uuid.UUID] | None) -> list[VectorHit]:
+    def _search(self, whose: str, query: NDArray[np.float32], top: int, some: set[str] | None) -> list[VectorHit]:
         mine = _filter(whose, some)
         with self._state.reading():
             if self._closed:
@@ -358,7 +358,7 @@ class _Gone:
             del self._since[oldest]
 
 
-def _filter(whose: str, some: Iterable[uuid.UUID] | None = None) -> engine.Filter:
+def _filter(whose: str, some: Iterable[str] | None = None) -> engine.Filter:
     # The owner's digest includes the tenant, and each further condition would make a search a fifth slower.
     conditions: list[Any] = [engine.FieldCondition(OWNER, match=engine.MatchValue(whose))]
     if some is not None:

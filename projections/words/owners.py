@@ -2,7 +2,7 @@
 
 1. An owner's memories are read on the first search. Each later search checks whether any has changed, and reads only
    those. If one was removed, all are read again: nothing of it stays in memory.
-2. If a memory is changed or removed and no search follows, its owner is dropped from the cache.
+2. If a memory is removed and no search follows, its owner is dropped from the cache.
 """
 
 from __future__ import annotations
@@ -135,16 +135,16 @@ class _Owner:
         self._memories = _Memories()
 
     async def is_valid(self) -> bool:
-        """Return whether memories were at most added since the texts were read."""
+        """Return whether it is certain that no memory was removed since the texts were read."""
         if self._turn.locked():  # a search is reading them; dropping its work would make the next one as slow
             return True
         async with self._turn:
             if await self._is_current():
                 return True
             more = await self._store.count(self._partition, self._index) - self._state.many
-            fresh = await self._fresh(more) if self._state != _UNREAD and more > 0 else None
+            fresh = await self._fresh(more) if self._state != _UNREAD and more >= 0 else None
             known = self._memories.places
-            return fresh is not None and len(fresh) == more and not any(row["id"] in known for _, _, row in fresh)
+            return fresh is not None and sum(row["id"] not in known for _, _, row in fresh) == more
 
     async def _is_current(self) -> bool:
         """Return whether nothing has changed since the texts were read."""

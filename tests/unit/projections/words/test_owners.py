@@ -141,7 +141,7 @@ async def is_kept_by_a_check(words: Words) -> bool:
 
 @pytest.mark.parametrize("added", [0, 1, 2])
 @pytest.mark.parametrize("also", ["", "changed", "removed", "changed and removed"])
-def test_a_check_drops_an_owner_unless_memories_were_only_added(added, also):
+def test_a_check_drops_an_owner_if_a_memory_was_removed(added, also):
     async def story():
         owner = Owner(0)
         kept = Words(owner.store)
@@ -154,7 +154,7 @@ def test_a_check_drops_an_owner_unless_memories_were_only_added(added, also):
             await owner.change(owner.row(1))
         for _ in range(added):
             await owner.add()
-        assert await is_kept_by_a_check(kept) == (not also)
+        assert await is_kept_by_a_check(kept) == ("removed" not in also)
         assert await said(kept, "tea") == await said(Words(owner.store), "tea")
 
     asyncio.run(story())
