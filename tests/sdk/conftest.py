@@ -131,12 +131,14 @@ def sap(server: Server, tenant: str, sap_clients: Clients) -> AgentMemoryClient:
 
 
 @pytest.fixture
-def connect(server: Server) -> Iterator[Connect]:
+def connect(server: Server, request: pytest.FixtureRequest) -> Iterator[Connect]:
     """Return what makes the DataRobot SDK speak for a user; what it spoke for before comes back at the end."""
     made: list[RESTClientObject] = []
 
     def make(tenant: str, user: str = "ann", **options: Any) -> RESTClientObject:
         given: dict[str, Any] = {"token": server.token(tenant, user), "endpoint": f"{server.url}/api/v2"} | options
+        if request.path.name not in _GUIDES:  # the SDK inspects the stack for one header, which takes 0.1 s a request
+            given["enable_api_consumer_tracking"] = False
         with warnings.catch_warnings():
             # urllib3 deprecates the way in which the SDK asks for retries; any other warning is an error.
             warnings.filterwarnings("ignore", "Using an empty collection for 'allowed_methods'", FutureWarning)

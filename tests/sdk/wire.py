@@ -14,6 +14,7 @@ from datarobot.client import set_client
 from datarobot.rest import RESTClientObject
 from sap_cloud_sdk.agent_memory import AgentMemoryClient
 
+from mnemolog.http_client import create_ssl_context
 from tests.sdk.servers import Credentials, Server
 
 Given = TypeVar("Given")
@@ -37,7 +38,7 @@ class Http:
         """Take the address that paths are put behind as they stand, and headers for each request."""
         self.base = base
         self.headers = headers
-        self._http = httpx.Client(trust_env=False, timeout=60)
+        self._http = httpx.Client(trust_env=False, timeout=60, verify=create_ssl_context(base))
 
     def __enter__(self) -> Self:
         return self
@@ -130,6 +131,8 @@ def token_of(server: Server, credentials: Credentials, host: str = "") -> str:
         "client_secret": credentials.secret,
     }
     headers = {"Host": f"{host}:{server.port}"} if host else {}
-    answer = httpx.post(f"{server.url}/oauth/token", data=form, headers=headers, trust_env=False)
+    answer = httpx.post(
+        f"{server.url}/oauth/token", data=form, headers=headers, trust_env=False, verify=create_ssl_context(server.url)
+    )
     assert answer.status_code == 200, answer.text
     return str(answer.json()["access_token"])

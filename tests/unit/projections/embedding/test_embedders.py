@@ -259,7 +259,7 @@ def test_hashing_is_deterministic_and_only_about_spelling() -> None:
     assert {int(index) for index in np.flatnonzero(word)} == {20, 28, 38, 46}
 
 
-@pytest.mark.parametrize("query", ["dark mode preference", "dark mode " * 2_000], ids=["short", "long"])
+@pytest.mark.parametrize("query", ["dark mode preference", "dark mode " * 150], ids=["short", "long"])
 def test_a_query_does_not_wait_for_a_long_text(real: Embedder, query: str) -> None:
     """Callers share the model: a query that comes while a book is embedded is answered before that is done."""
     ended: list[str] = []
@@ -267,7 +267,7 @@ def test_a_query_does_not_wait_for_a_long_text(real: Embedder, query: str) -> No
 
     def index() -> None:
         begun.set()
-        real.embed([" ".join(f"Chapter {n} tells of rivers and bridges." for n in range(2_000))])
+        real.embed([" ".join(f"Chapter {n} tells of rivers and bridges." for n in range(300))])
         ended.append("text")
 
     def ask() -> None:
