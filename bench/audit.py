@@ -19,13 +19,13 @@ from typing import Any
 
 from bench.core import record_of
 from mnemolog.audit.log_reader import About, Differences, Facts, pages
-from mnemolog.audit.past.state_at import Moment, replayed
+from mnemolog.audit.past.state_at import Moment, replay_state
 from mnemolog.audit.transfer.copying import bring_in
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.audit.verification.chain_walk import Walk
-from mnemolog.audit.verification.partition import Check, verified
+from mnemolog.audit.verification.partition import Check, verify_partition
 from mnemolog.audit.verification.rederivation import candidates
-from mnemolog.cli.audit.verify import shared
+from mnemolog.cli.audit.verify import start_verifiers
 from mnemolog.domain.aggregates.memory import AddMemory, MemoryChange, MemoryTarget, NewMemory, Owner, UpdateMemory
 from mnemolog.domain.aggregates.session_commands import (
     AppendEvents,
@@ -47,7 +47,7 @@ from mnemolog.projections.stores.sqlite_dump import SqliteDump
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.process import setup
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
 
@@ -80,18 +80,18 @@ async def _measured(path: Path, wanted: int) -> dict[str, float]:
     check = Check(1, lambda: _state(rules), project, candidates(rules), SqliteDump(views))
 
     async def whole() -> None:
-        result, _ = await verified(log, 0, check)
+        result, _ = await verify_partition(log, 0, check)
         assert result.found.count == 0, result.found.said
         assert result.derived == facts
 
     verifying = await _seconds(whole)
     begun = time.perf_counter()
-    with shared(Settings(data=path / "here"), 1, os.cpu_count() or 1, silent) as apart:
+    with start_verifiers(Settings(data=path / "here"), 1, os.cpu_count() or 1, silent) as apart:
         check = replace(check, apart=apart)
         await whole()
     at_once = time.perf_counter() - begun
     middle = Moment(position=Position(0, walk.position.offset // 2))
-    replaying = await _seconds(lambda: replayed(log, 1, About(tenant="bench"), middle, project))
+    replaying = await _seconds(lambda: replay_state(log, 1, About(tenant="bench"), middle, project))
     out, there = path / "out", Folder(path / "there")
     out.mkdir()
     exporting = await _seconds(lambda: export(log, 1, out, ExportManifest("now", {})))
@@ -132,7 +132,7 @@ async def _filled(folder: Folder, wanted: int) -> None:
     """Fill a folder: a third events in batches, a third memories, a third changes of them."""
     log, connection = folder.log(), folder.connection()
     store, rules = SqliteStore(folder.connection), Rules()
-    sequencing = Sequencing(log, lambda: SqliteSnapshot(connection, rules), rules)
+    sequencing = SequencerLoop(log, lambda: SqliteSnapshot(connection, rules), rules)
     projector = Projector(log, store)
     await sequencing.start()
     facts = 0

@@ -26,12 +26,12 @@ from mnemolog.domain.values.fact import SEALED
 from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
-from mnemolog.domain.values.schema import Command, sent
+from mnemolog.domain.values.schema import Command, dump_given
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.workers.log.sqlite import connect
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 _COMMANDS = 2_000
@@ -50,7 +50,7 @@ async def _measure(folder: Folder) -> dict[str, float]:
     log, connection = folder.log(), folder.connection()
     store = SqliteStore(folder.connection)
     rules = Rules()
-    sequencing = Sequencing(log, lambda: SqliteSnapshot(connection, rules), rules)
+    sequencing = SequencerLoop(log, lambda: SqliteSnapshot(connection, rules), rules)
     projector = Projector(log, store)
     await sequencing.start()
 
@@ -100,8 +100,8 @@ def fixed_work(target: SessionTarget, event: NewEvent) -> float:
             envelope = decode_command(record)
             salted = hash_chain.salt(envelope.secret, "bench/session/019a9bd4-5c80-8a2f-9e41-6f0c2b7d8e13@0")
             digest = hash_chain.digest(salted, canonical_part(envelope.command.parts[0]))
-            made = EventAppended(body=event.body, type=event.type, emitter=sent(event.emitter), tokens=5)
-            value = canonical_json.dumps({"salt": salted.hex(), "digest": digest.hex(), "body": sent(made)})
+            made = EventAppended(body=event.body, type=event.type, emitter=dump_given(event.emitter), tokens=5)
+            value = canonical_json.dumps({"salt": salted.hex(), "digest": digest.hex(), "body": dump_given(made)})
             hash_chain.extend(salted, hash_chain.link(sealed, hash_chain.commitment(value)))
         took.append((time.perf_counter() - start) / _COMMANDS * 1e6)
     return min(took)

@@ -23,7 +23,7 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.workers.log.sqlite import SqliteLog
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 TENANT, AGENT = "bench", "assistant"
@@ -43,7 +43,7 @@ class Batch(NamedTuple):
 class Filling:
     """An open folder that takes commands."""
 
-    def __init__(self, log: SqliteLog, sequencing: Sequencing, projector: Projector) -> None:
+    def __init__(self, log: SqliteLog, sequencing: SequencerLoop, projector: Projector) -> None:
         """Use `filling` instead."""
         self.log = log
         self._sequencing = sequencing
@@ -66,7 +66,7 @@ async def filling(folder: Folder) -> AsyncIterator[Filling]:
     log, connection = folder.log(), folder.connection()
     log._durable.execute("PRAGMA synchronous=OFF")  # noqa: SLF001 -- filling is not what is measured
     store, rules = SqliteStore(folder.connection), Rules()
-    sequencing = Sequencing(log, lambda: SqliteSnapshot(connection, rules), rules)
+    sequencing = SequencerLoop(log, lambda: SqliteSnapshot(connection, rules), rules)
     await sequencing.start()
     yield Filling(log, sequencing, Projector(log, store))
     sequencing.save()

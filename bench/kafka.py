@@ -37,7 +37,7 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.sqlite import connect
-from mnemolog.workers.sequencer.loop import BATCH, Sequencing
+from mnemolog.workers.sequencer.loop import BATCH, SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 _TRANSACTIONS = 200
@@ -101,7 +101,7 @@ async def _sequencing(where: Cluster, folder: Path) -> dict[str, float]:
     log, rules = KafkaLog(where), Rules()
     await log.start()
     state = connect(folder / "state.db", durable=False)
-    sequencing = Sequencing(log, lambda: SqliteSnapshot(state, rules), rules)
+    sequencing = SequencerLoop(log, lambda: SqliteSnapshot(state, rules), rules)
     await sequencing.start()
 
     async def decided() -> str:
@@ -126,7 +126,7 @@ async def _sequencing(where: Cluster, folder: Path) -> dict[str, float]:
     await log.end(0)
     state.close()
     state = connect(folder / "empty.db", durable=False)
-    sequencing = Sequencing(log, lambda: SqliteSnapshot(state, rules), rules)
+    sequencing = SequencerLoop(log, lambda: SqliteSnapshot(state, rules), rules)
     begun = time.perf_counter()
     read = await sequencing.start()
     figures["facts replayed per second, cold start"] = read / (time.perf_counter() - begun)
@@ -139,7 +139,7 @@ async def _sequencing(where: Cluster, folder: Path) -> dict[str, float]:
     return figures
 
 
-async def _latency(log: KafkaLog, sequencing: Sequencing, commands: Sequence[CommandRecord]) -> dict[str, float]:
+async def _latency(log: KafkaLog, sequencing: SequencerLoop, commands: Sequence[CommandRecord]) -> dict[str, float]:
     """Append a command every 10 ms while a sequencer runs, and read the outcomes with a separate connection."""
     reader = KafkaLog(log._cluster)  # noqa: SLF001 -- the same cluster
     await reader.start()

@@ -35,14 +35,14 @@ from mnemolog.domain.ports.audit import silent
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.distributed.rebuild import filled
+from mnemolog.runtime.distributed.rebuild import fill_in_process
 from mnemolog.runtime.process import setup
 from mnemolog.runtime.process.pool import processes
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.sqlite import connect
-from mnemolog.workers.sequencer.loop import BATCH, Sequencing
+from mnemolog.workers.sequencer.loop import BATCH, SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from tests.brokers import Kafka
 from tests.doubles.snapshot import MemorySnapshot
@@ -134,7 +134,7 @@ async def _rebuilt(cluster: Cluster, redis: RedisServer) -> dict[str, float]:
     log, rules = KafkaLog(cluster), Rules()
     await log.start()
     for partition, records in enumerate(_memories(_REBUILT, cluster.partitions)):
-        sequencing = Sequencing(log, lambda: MemorySnapshot(bytes(32)), rules, partition, cluster.partitions)
+        sequencing = SequencerLoop(log, lambda: MemorySnapshot(bytes(32)), rules, partition, cluster.partitions)
         await sequencing.start()
         for first in range(0, len(records), BATCH):
             await log.append(partition, records[first : first + BATCH])
@@ -153,7 +153,9 @@ async def _rebuilt(cluster: Cluster, redis: RedisServer) -> dict[str, float]:
         with processes(jobs, silent) as several:
             for version in versions:  # the first run only starts the processes
                 begun = time.perf_counter()
-                async for _ in several.run(filled, [(settings, version, p) for p in range(cluster.partitions)]):
+                async for _ in several.run(
+                    fill_in_process, [(settings, version, p) for p in range(cluster.partitions)]
+                ):
                     pass
                 took = time.perf_counter() - begun
         figures[f"facts from Kafka rebuilt into Redis per second, {who}"] = _REBUILT / took
@@ -215,7 +217,7 @@ async def _warm(cluster: Cluster, folder: Path, facts: int) -> dict[str, float]:
     log, rules = KafkaLog(cluster), Rules()
     await log.start()
     state = connect(folder / "state.db", durable=False)
-    sequencing = Sequencing(log, lambda: SqliteSnapshot(state, rules), rules)
+    sequencing = SequencerLoop(log, lambda: SqliteSnapshot(state, rules), rules)
     await sequencing.start()
 
     async def decided(*records: CommandRecord) -> str:
@@ -239,7 +241,7 @@ async def _warm(cluster: Cluster, folder: Path, facts: int) -> dict[str, float]:
     state.close()
     for name, file in (("warm", "state.db"), ("cold", "empty.db")):
         state = connect(folder / file, durable=False)
-        again = Sequencing(log, lambda state=state: SqliteSnapshot(state, rules), rules)  # type: ignore[misc]
+        again = SequencerLoop(log, lambda state=state: SqliteSnapshot(state, rules), rules)  # type: ignore[misc]
         begun = time.perf_counter()
         await again.start()
         figures[f"{name} start with {facts} facts, s"] = time.perf_counter() - begun

@@ -212,7 +212,7 @@ def _publish(servers: str, messages: int) -> None:
             count = min(200 if sent < messages // 10 else 10, messages - sent)
             target = {"agent": "assistant", "invoker": user, "group": "chat"}
             parts = [{"role": "USER", "content": _TEXT.format(sent + n)} for n in range(count)]
-            event = cloud_event.written(
+            event = cloud_event.encode_event(
                 str(sent), "message.add-messages.v1", target, parts, source="bench", tenant="large"
             )
             producer.send(INBOX, event, user.encode())

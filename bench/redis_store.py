@@ -23,7 +23,7 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.views import keys, memories
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
 
@@ -131,7 +131,7 @@ async def _rebuilt(store: RedisStore) -> float:
 
 async def _log() -> MemoryLog:
     log = MemoryLog(lambda: _TIME)
-    sequencing = Sequencing(log, lambda: MemorySnapshot(bytes(32)), Rules())
+    sequencing = SequencerLoop(log, lambda: MemorySnapshot(bytes(32)), Rules())
     await sequencing.start()
     said: Sequence[AddMemory] = [
         AddMemory(target=Owner(agent="bot", invoker=f"user-{n % 100}"), parts=(NewMemory(content=f"likes tea {n}"),))

@@ -45,7 +45,7 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.views import keys
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.embedded.log_loop import Embedded
+from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.process import setup
 from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionReport
 
@@ -75,7 +75,7 @@ class Bench:
 
     def __init__(self, data: Path) -> None:
         """Open the folder."""
-        self.core = Embedded(Folder(data), Rules(), write_wait=600.0)
+        self.core = LogLoop(Folder(data), Rules(), write_wait=600.0)
         self.due = StoreDue(self.core.store)
 
     async def say(self, command: Command) -> Outcome:
@@ -138,7 +138,7 @@ class Bench:
 
     async def gone(self, kind: str, identifier: str) -> None:
         """Wait until hidden data has been erased."""
-        while await self.due.pending(TENANT, kind, identifier):  # noqa: ASYNC110 -- the views tell nobody
+        while await self.due.is_pending(TENANT, kind, identifier):  # noqa: ASYNC110 -- the views tell nobody
             await asyncio.sleep(0.02)
 
 

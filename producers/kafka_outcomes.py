@@ -135,7 +135,7 @@ class KafkaOutcomes:
 
     def _read(self, seconds: float) -> None:
         try:
-            found = self._polled(seconds)
+            found = self._poll_records(seconds)
         except AuthorizationError as error:
             message = f"this publisher may not read {self._topic}: {error}; ask for an ACL that allows it"
             raise NotAllowed(message) from error
@@ -148,7 +148,7 @@ class KafkaOutcomes:
                 self.expected.tell(OutcomeRecord(identifier, record.value or b""))
             self._next[at] = records[-1].offset + 1
 
-    def _polled(self, seconds: float) -> Mapping[TopicPartition, Sequence[Any]]:
+    def _poll_records(self, seconds: float) -> Mapping[TopicPartition, Sequence[Any]]:
         try:
             return self._consumer.poll(timeout_ms=round(seconds * 1_000), max_records=_PAGE)  # type: ignore[no-any-return]
         except OffsetOutOfRangeError:  # the records were deleted by retention, or the topic was created again

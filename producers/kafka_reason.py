@@ -70,13 +70,13 @@ def opening(servers: str) -> Iterator[Connections]:
     except BaseException as error:
         connections.close()
         if isinstance(error, KafkaError):
-            raise _named(servers, error, listening.told) from error
+            raise _explain_error(servers, error, listening.told) from error
         raise
     finally:
         _LOGGER.removeHandler(listening)
 
 
-def _named(servers: str, error: KafkaError, told: BaseException | None) -> PublishError:
+def _explain_error(servers: str, error: KafkaError, told: BaseException | None) -> PublishError:
     why = repr(error) if told is None else str(told)
     if _refuses(told):
         return NotAllowed(

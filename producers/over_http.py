@@ -109,7 +109,7 @@ class OverHttp:
         slot_for(self._tenant, identifier, wish.command)
         raw = bounded(
             wish,
-            lambda: cloud_event.written(
+            lambda: cloud_event.encode_event(
                 identifier,
                 wish.command.TYPE,
                 wish.target,
@@ -149,7 +149,7 @@ class OverHttp:
                 return
             pause = min(2 * pause, _LONGEST_PAUSE) or _FIRST_PAUSE
             for user in (True, False):
-                several = [sent for sent in map(_sent, late) if sent.user is user]
+                several = [sent for sent in map(_get_sent_command, late) if sent.user is user]
                 for start in range(0, len(several), cloud_event.BATCH_MOST):
                     self._deliver(several[start : start + cloud_event.BATCH_MOST], deadline)
 
@@ -216,7 +216,7 @@ class OverHttp:
         Raises nothing: the result is stored in each command.
         """
         try:
-            for one, item in zip(several, self._answered(several, deadline), strict=True):
+            for one, item in zip(several, self._send_with_retry(several, deadline), strict=True):
                 one.answered(item)
         except RequestRefused as refusal:
             if len(several) == 1:
@@ -232,7 +232,7 @@ class OverHttp:
             for one in several:
                 one.failed(why)
 
-    def _answered(self, several: Sequence[_Sent], deadline: float) -> Sequence[dict[str, Any]]:
+    def _send_with_retry(self, several: Sequence[_Sent], deadline: float) -> Sequence[dict[str, Any]]:
         """Send a request, with repetitions if necessary; return its items. Raises RequestRefused, Away."""
         single = len(several) == 1
         body = several[0].raw if single else b"[" + b",".join(one.raw for one in several) + b"]"
@@ -261,7 +261,7 @@ def _most(deadline: float) -> int:
     return max(1, min(_WAIT, round(deadline - time.monotonic())))
 
 
-def _sent(receipt: Receipt) -> _Sent:
+def _get_sent_command(receipt: Receipt) -> _Sent:
     """Return the sent command of a receipt. Raises Invalid if it is another publisher's."""
     if not isinstance(receipt.answer, _Sent):
         message = f"{receipt} is not of this publisher"

@@ -90,7 +90,7 @@ class _Acknowledged:
             try:
                 found = self._future.get()
             except KafkaError as error:
-                raise _refused(self._command, error) from error
+                raise _translate_error(self._command, error) from error
             self._placed = Placed(self._command, found.topic, found.partition, found.offset, self._slot)
         return self._placed
 
@@ -138,7 +138,7 @@ class OverKafka:
         self._outcomes = KafkaOutcomes(servers, prefix, options)
         try:
             self._partitions = self._outcomes.partitions_of(self._topic)
-            self._client = self._connected()
+            self._client = self._connect_client()
         except BaseException:
             self._outcomes.close()
             raise
@@ -164,11 +164,11 @@ class OverKafka:
         if self._signs is not None:
             said = command_headers(identifier, kind, self._tenant, self._actor)
             headers += [(name, text.encode()) for name, text in self._signs(said, value).items()]
-        client = self._living()
+        client = self._ensure_client()
         try:
             future = client.send(self._topic, value, b"%d" % slot, headers, partition_of(slot, self._partitions))
         except KafkaError as error:
-            raise _refused(identifier, error) from error
+            raise _translate_error(identifier, error) from error
         future.add_errback(client.end)
         answer = _Acknowledged(identifier, slot, len(value), future)
         receipt = Receipt(identifier, answer)
@@ -201,20 +201,20 @@ class OverKafka:
         self._client.close()
         self._outcomes.close()
 
-    def _connected(self) -> _Client:
+    def _connect_client(self) -> _Client:
         own = shared_options(self._options, KafkaProducer.DEFAULT_CONFIG)
         with opening(self._servers) as connections:
             settings = {"kafka_client": connections, **_SETTINGS, **own}
             return _Client(bootstrap_servers=self._servers.split(","), **settings)
 
-    def _living(self) -> _Client:
+    def _ensure_client(self) -> _Client:
         """Return the client, or a new one if it was closed after an error."""
         with self._opening:
             if self._closed:
                 message = "this publisher has been closed"
                 raise Away(message)
             if self._client.ended:
-                self._client = self._connected()
+                self._client = self._connect_client()
             return self._client
 
     def _headers_of(self, kind: str) -> list[tuple[str, bytes]]:
@@ -238,7 +238,7 @@ class OverKafka:
             self._lost.append(receipt)
 
 
-def _refused(command: str, error: KafkaError) -> PublishError:
+def _translate_error(command: str, error: KafkaError) -> PublishError:
     """Return the error for an error of the broker or the client, with advice."""
     if isinstance(error, MessageSizeTooLargeError | RecordListTooLargeError):
         return TooLarge(f"the command {command} is larger than the topic takes (max.message.bytes): {error}")

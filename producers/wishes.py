@@ -18,7 +18,7 @@ from mnemolog.domain.catalogue import COMMANDS
 from mnemolog.domain.codec import explain
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.rules import COMMAND_LIMIT
-from mnemolog.domain.values.schema import ID_LIMIT, Command, sent
+from mnemolog.domain.values.schema import ID_LIMIT, Command, dump_given
 from mnemolog.producers.errors import Invalid, TooLarge
 
 _FETCH = 48 << 10
@@ -49,7 +49,9 @@ class PreparedCommand(NamedTuple):
 
 def wish_of(command: Command, key: str = "", trace: str = "") -> PreparedCommand:
     """Return the wish for a validated command."""
-    return PreparedCommand(command, sent(command.target), [sent(part) for part in command.parts], _usable(key), trace)
+    return PreparedCommand(
+        command, dump_given(command.target), [dump_given(part) for part in command.parts], _usable(key), trace
+    )
 
 
 def wished(

@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
-from mnemolog.domain.erasure.owner import shown
+from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MemoryRow, is_current
 from mnemolog.domain.ports.search import Past, Ranked, SearchAnswer, SearchQuestion
 from mnemolog.domain.ports.storage import Scope, Store, Vectors
@@ -25,7 +25,7 @@ from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
 from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking
 from mnemolog.projections.recall.past_search import PastSearch
-from mnemolog.projections.stores.matching import said
+from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.projections.vectors.freshness import Freshness, WaitIndexed
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
@@ -71,7 +71,7 @@ class HybridSearch:
         if question.strict:
             message = "the search index was lost during the search and is being filled again; try again shortly"
             raise Unavailable(message)
-        return SearchAnswer(hits, await self._fresh.missing(partition, scope, encoding.vector))
+        return SearchAnswer(hits, await self._fresh.count_missing(partition, scope, encoding.vector))
 
     async def find_past(
         self, partition: int, scope: Scope, question: SearchQuestion, query: LazyEncoding, past: Past
@@ -108,7 +108,7 @@ class HybridSearch:
             if await self._fresh.holds(partition, scope, offset, encoding.vector, wait):
                 return encoding, 0
             if not question.strict:
-                return encoding, await self._fresh.missing(partition, scope, encoding.vector)
+                return encoding, await self._fresh.count_missing(partition, scope, encoding.vector)
         except (Unavailable, TimeoutError) as error:
             if not question.strict:
                 return None, await self._store.count(partition, keys.index("changed", *scope))
@@ -129,7 +129,7 @@ class HybridSearch:
             if row is not None
             and row.get("text_version") == one.name.version
             and (row["agent"], row["invoker"]) == (scope.agent, scope.invoker)
-            and shown(row, hiding)
+            and is_visible(row, hiding)
             and is_current(row, self._clock())
-            and (question.where is None or question.where.holds(said(row)))
+            and (question.where is None or question.where.holds(read_metadata(row)))
         ]

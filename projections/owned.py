@@ -14,12 +14,12 @@ from collections.abc import Awaitable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
-from mnemolog.domain.erasure.owner import ErasedBelow, shown
+from mnemolog.domain.erasure.owner import ErasedBelow, is_visible
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.storage import Match, Row, Store
 from mnemolog.domain.values.ids import partition_of, slot_of
-from mnemolog.projections.stores.matching import meeting
+from mnemolog.projections.stores.matching import build_matches
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
@@ -107,7 +107,7 @@ class OwnedRows:
     async def latest(self, limit: int) -> Sequence[Row]:
         """Return the last rows of a single owner, oldest first."""
         entries = await merge_pages(self.store, self.sources, limit=limit, newest_first=True)
-        return [row for _, _, row in reversed(entries) if shown(row, self.hidden)]
+        return [row for _, _, row in reversed(entries) if is_visible(row, self.hidden)]
 
     async def count(self) -> int:
         """Count the rows."""
@@ -118,7 +118,7 @@ class OwnedRows:
         after, size = None, 1
         while page := await self.store.page(source.partition, source.name, limit=size, after=after, newest_first=True):
             for time, _, row in page:
-                if not shown(row, self.hidden):
+                if not is_visible(row, self.hidden):
                     return time
             after, size = page[-1][:2], min(4 * size, _STEP)
         return 0
@@ -131,7 +131,7 @@ class OwnedRows:
         found, size = list[IndexEntry](), min(limit or _STEP, _STEP)
         while limit is None or len(found) < limit:
             page = await merge_pages(self.store, [source], limit=size, after=after)
-            found += [entry for entry in page if shown(entry[2], self.hidden)]
+            found += [entry for entry in page if is_visible(entry[2], self.hidden)]
             if len(page) < size:
                 break
             after, size = page[-1][:2], min(4 * size, _STEP)
@@ -183,7 +183,7 @@ async def select_owned(store: Store, partitions: int, what: str, tenant: str, wa
         sources = await find_agents(store, partitions, what, tenant, invoker)
     else:
         sources = [_source_of(partition, what, tenant, agent, invoker) for partition in where]
-    if rest := match_fields(role=wanted.role) + wanted.contains + meeting(wanted.where):
+    if rest := match_fields(role=wanted.role) + wanted.contains + build_matches(wanted.where):
         sources = [source._replace(matches=source.matches + rest) for source in sources]
     return OwnedRows(store, partitions, what, tenant, sources, hidden)
 

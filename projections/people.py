@@ -63,9 +63,9 @@ class StorePeople:
         """Return the people with stored data whose names begin with `prefix`, by name, from after the name `after`."""
         found: list[PersonListed] = []
         while len(found) < limit:
-            erasing = await self._erasing(tenant)  # before and after: an erasure may begin or end in between
+            erasing = await self._find_erasing_users(tenant)  # before and after: an erasure may begin or end in between
             page = await self._count_people(tenant, after, limit, prefix)
-            erasing |= await self._erasing(tenant)
+            erasing |= await self._find_erasing_users(tenant)
             hidden_spaces = any(one.sessions for one in page) and await self._has_hidden_spaces(tenant)
             for listed in page:
                 visible = {}
@@ -150,7 +150,7 @@ class StorePeople:
                     counts[name.removeprefix(stem)]["memories" if what == "retired" else what] += size
         return [PersonListed(user, **counts[user]) for user in sorted(counts)[:limit]]
 
-    async def _erasing(self, tenant: str) -> set[str]:
+    async def _find_erasing_users(self, tenant: str) -> set[str]:
         return {row["invoker"] for row in await self._rows(keys.index("erased-owners", tenant))}
 
     async def _has_hidden_spaces(self, tenant: str) -> bool:

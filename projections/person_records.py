@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from mnemolog.domain.aggregates.access import speaks_for
 from mnemolog.domain.aggregates.person import Extent
-from mnemolog.domain.erasure.owner import shown
+from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
 from mnemolog.domain.values.streams import kind_of, own_id
@@ -125,7 +125,7 @@ class RecordFinder:
         found, hidden = Records(), await erased_owners(self._store, self._partitions, tenant)
         for what in OWNED:
             async for key, row in self._scan(keys.by_invoker(what, tenant, user)):
-                if shown(row, hidden) and wanted(slot_in(row["id"]), row):
+                if is_visible(row, hidden) and wanted(slot_in(row["id"]), row):
                     owner = row["agent"], user
                     found.owners[owner] = max(found.owners.get(owner, 0), row["ordinal"] + 1)
                     found.rows.append(key)
@@ -170,7 +170,7 @@ class RecordFinder:
 
     async def find_unfinished(self, tenant: str, events: Iterable[EventRef]) -> list[EventRef]:
         """Return those of these hidden events that still have facts."""
-        named = [(event, keys.hidden(tenant, "event", event.session, str(event.sequence))) for event in events]
+        named = [(event, keys.hidden_key(tenant, "event", event.session, str(event.sequence))) for event in events]
         return [event for event, key in named if await self.read_row(event.session, key)]
 
     async def find_similar(self, tenant: str, user: str, limit: int | None) -> tuple[Sequence[str], bool]:

@@ -77,7 +77,7 @@ def whole_commands(records: Sequence[FactRecord], limit: int) -> Sequence[FactRe
     return records
 
 
-class _Prepared(NamedTuple):
+class _PreparedBatch(NamedTuple):
     """A batch: its records, their changes to the views, the checkpoint after it, and whether more facts follow."""
 
     records: Sequence[FactRecord]
@@ -96,7 +96,7 @@ class Projector:
         self._partition = partition
         self._applied = applied
         self._at: Checkpoint | None = None
-        self._ahead: _Prepared | None = None
+        self._ahead: _PreparedBatch | None = None
         self._told = 0
 
     @property
@@ -115,8 +115,8 @@ class Projector:
     async def _step(self) -> int:
         while True:
             if self._at is None:
-                self._at = await self._begun()
-            batch, self._ahead = self._ahead or await self._prepared(self._at), None
+                self._at = await self._load_checkpoint()
+            batch, self._ahead = self._ahead or await self._prepare_batch(self._at), None
             if batch is not None:
                 begun = time.monotonic()
                 await self._apply_and_prepare(batch)
@@ -125,7 +125,7 @@ class Projector:
             if await self._at_the_end(self._at):
                 return 0
 
-    async def _begun(self) -> Checkpoint:
+    async def _load_checkpoint(self) -> Checkpoint:
         """Return the store's checkpoint, after discarding views of facts that the log no longer has."""
         while (at := await self._store.checkpoint(self._partition)) is not None:
             self._told = await self._log.end(self._partition)
@@ -148,18 +148,18 @@ class Projector:
         near = await self._log.facts(self._partition, max(at.offset - _NEAR, 0), _NEAR)
         return all(record.completed <= at.position for record in near if record.offset < at.offset)
 
-    async def _prepared(self, at: Checkpoint) -> _Prepared | None:
+    async def _prepare_batch(self, at: Checkpoint) -> _PreparedBatch | None:
         """Read the facts after a checkpoint and make their changes; None if there are none."""
         read = await self._log.facts(self._partition, at.offset, BATCH)
         records = whole_commands(read, BATCH)
-        return _Prepared(records, *_batch(records, at), more=full(read, BATCH)) if records else None
+        return _PreparedBatch(records, *_batch(records, at), more=full(read, BATCH)) if records else None
 
-    async def _apply_and_prepare(self, batch: _Prepared) -> None:
+    async def _apply_and_prepare(self, batch: _PreparedBatch) -> None:
         """Apply a batch. If more facts follow, prepare the next batch while the store works."""
         if not batch.more:
             await self._apply(batch.ops, batch.checkpoint)
             return
-        preparing = asyncio.create_task(self._prepared(batch.checkpoint))
+        preparing = asyncio.create_task(self._prepare_batch(batch.checkpoint))
         try:
             await self._apply(batch.ops, batch.checkpoint)
         except BaseException:

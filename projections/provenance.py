@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, cast
 
-from mnemolog.domain.erasure.owner import shown
+from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MemoryRow, MessageRow
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
@@ -112,4 +112,4 @@ class Provenance:
 
     async def _read(self, tenant: str, sources: Sequence[Source]) -> Sequence[Row]:
         hidden = await erased_owners(self._store, sorted({source.partition for source in sources}), tenant)
-        return [row for _, _, row in await merge_pages(self._store, sources) if "id" in row and shown(row, hidden)]
+        return [row for _, _, row in await merge_pages(self._store, sources) if "id" in row and is_visible(row, hidden)]

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, cast
 
-from mnemolog.domain.erasure.owner import shown
+from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import (
     ClientRow,
     CountedPage,
@@ -59,7 +59,7 @@ class StoreQueries:
 
     async def memory(self, tenant: str, identifier: str) -> MemoryRow | None:
         """Return a memory by its id, current or not, or None."""
-        return cast("MemoryRow | None", await self._shown(tenant, identifier, names.memory(tenant, identifier)))
+        return cast("MemoryRow | None", await self._read_visible(tenant, identifier, names.memory(tenant, identifier)))
 
     async def memories(
         self, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
@@ -74,7 +74,9 @@ class StoreQueries:
 
     async def message(self, tenant: str, identifier: str) -> MessageRow | None:
         """Return a message by its id, or None."""
-        return cast("MessageRow | None", await self._shown(tenant, identifier, names.message(tenant, identifier)))
+        return cast(
+            "MessageRow | None", await self._read_visible(tenant, identifier, names.message(tenant, identifier))
+        )
 
     async def messages(
         self, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
@@ -259,9 +261,9 @@ class StoreQueries:
         """Return every valid key of every tenant, for the operator."""
         return cast("Sequence[KeyRow]", await self._list_credentials("keys", None))
 
-    async def reached(self, position: Position, slot: int) -> bool:
+    async def has_reached(self, position: Position, slot: int) -> bool:
         """Return whether the views of a slot's partition include everything up to a position of its command log."""
-        checkpoint = await self._store.reached(self._of_slot(slot))
+        checkpoint = await self._store.read_checkpoint(self._of_slot(slot))
         return checkpoint is not None and checkpoint.position >= position
 
     # ---- inside ------------------------------------------------------------------------------------------------------
@@ -280,11 +282,11 @@ class StoreQueries:
         (row,) = await self._store.rows(partition, [key])
         return row if row and "id" in row else None
 
-    async def _shown(self, tenant: str, identifier: str, key: str) -> Row | None:
+    async def _read_visible(self, tenant: str, identifier: str, key: str) -> Row | None:
         partition = self._of_id(identifier)
         hiding = await erased_owners(self._store, [partition], tenant) if partition is not None else {}
         row = await self._by_id(identifier, key)
-        return row if row and shown(row, hiding) else None
+        return row if row and is_visible(row, hiding) else None
 
     async def _select(self, what: str, tenant: str, wanted: Filter) -> OwnedRows:
         return await select_owned(self._store, self._partitions, what, tenant, wanted)

@@ -35,7 +35,7 @@ _ATTEMPTS = 100
 class Versions(Protocol):
     """The port for several versions of the projections in one store."""
 
-    def rebuilding(self) -> AbstractAsyncContextManager[None]:
+    def lock_rebuild(self) -> AbstractAsyncContextManager[None]:
         """Lock out other rebuilds, which would fill the same version. Raises Unavailable if one is running."""
         ...
 
@@ -43,7 +43,7 @@ class Versions(Protocol):
         """Return the live version."""
         ...
 
-    async def moved(self, partition: int, version: str) -> str | None:
+    async def find_successor(self, partition: int, version: str) -> str | None:
         """Return the version to which a partition was handed over, or None."""
         ...
 
@@ -111,7 +111,7 @@ class Rebuild:
 
         Raises Unavailable while another rebuild is running.
         """
-        async with self._versions.rebuilding():
+        async with self._versions.lock_rebuild():
             return await self._run(accept=accept)
 
     async def _run(self, *, accept: bool) -> Rebuilt:
@@ -125,7 +125,7 @@ class Rebuild:
         """
         old = await self._versions.live()
         new = str(int(old) + 1)
-        begun = [await self._versions.moved(partition, old) for partition in self._partitions]
+        begun = [await self._versions.find_successor(partition, old) for partition in self._partitions]
         if new not in begun:
             await self._drop(new)
         theirs, ours = self._open(old), self._open(new)

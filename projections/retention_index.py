@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from itertools import takewhile
 
-from mnemolog.domain.erasure.owner import shown
+from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.retention import Category, DueExtraction, DueRecord, DueTimer, Hidden, Policy
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
@@ -46,7 +46,7 @@ class StoreDue:
         page = await merge_pages(self._store, _list_sources(partition, tenant, category), skip=skip, limit=limit)
         rows = takewhile(lambda entry: entry[0] < before, page)
         # Hidden records stay on the page, so that the caller counts them when it skips.
-        return [DueRecord(row["id"] if shown(row, hiding) else "", at) for at, _, row in rows]
+        return [DueRecord(row["id"] if is_visible(row, hiding) else "", at) for at, _, row in rows]
 
     async def older(self, tenant: str, category: Category, before: int) -> int:
         """Count a tenant's records that were created before an instant, in all partitions."""
@@ -63,12 +63,12 @@ class StoreDue:
         page = await self._store.page(partition, keys.EXTRACTIONS, skip=skip, limit=limit)
         return [DueExtraction(tenant_of(key), row["space"], row["id"]) for _, key, row in page]
 
-    async def hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[Hidden]:
+    async def list_hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[Hidden]:
         """Return what was hidden at an instant and is not erased yet, oldest first."""
         rows = await self._upto(partition, keys.HIDDEN, until, skip, limit)
-        return [_hidden(row) for _, _, row in rows]
+        return [_parse_hidden(row) for _, _, row in rows]
 
-    async def waiting(self, partition: int) -> int:
+    async def count_hidden(self, partition: int) -> int:
         """Count what is hidden and not erased yet."""
         return await self._store.count(partition, keys.HIDDEN)
 
@@ -82,13 +82,13 @@ class StoreDue:
         found: list[Hidden] = []
         for partition in range(self.partitions):
             for index, _ in await self._store.names(partition, keys.prefix("hidden", tenant)):
-                found += [_hidden(row) for _, _, row in await self._store.page(partition, index)]
+                found += [_parse_hidden(row) for _, _, row in await self._store.page(partition, index)]
         return found
 
     async def all_hidden(self) -> Sequence[Hidden]:
         """Return everything that is hidden and not erased yet."""
         pages = [await self._store.page(p, keys.HIDDEN) for p in range(self.partitions)]
-        return [_hidden(row) for page in pages for _, _, row in page]
+        return [_parse_hidden(row) for page in pages for _, _, row in page]
 
     async def row(self, tenant: str, kind: str, identifier: str) -> Row | None:
         """Return the row of a session or space, or None if it does not exist or is hidden."""
@@ -99,10 +99,10 @@ class StoreDue:
         (row,) = await self._store.rows(partition_of(slot_in(known), self.partitions), [key])
         return row
 
-    async def pending(self, tenant: str, kind: str, identifier: str) -> bool:
+    async def is_pending(self, tenant: str, kind: str, identifier: str) -> bool:
         """Return whether a thing is hidden and not erased yet."""
         partition = partition_of(slot_in(identifier), self.partitions)
-        (row,) = await self._store.rows(partition, [keys.hidden(tenant, kind, identifier)])
+        (row,) = await self._store.rows(partition, [keys.hidden_key(tenant, kind, identifier)])
         return row is not None
 
     async def _upto(
@@ -134,5 +134,5 @@ def _policy(row: Row) -> Policy:
                   row.get("usage_log_days"))  # fmt: skip
 
 
-def _hidden(row: Row) -> Hidden:
+def _parse_hidden(row: Row) -> Hidden:
     return Hidden(row["tenant"], row["kind"], row["id"], row["entry"], row["since"])

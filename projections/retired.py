@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from mnemolog.domain.erasure.owner import shown
+from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import Filter, is_current
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.projections.owned import OwnedRows, Place, gather, match_fields, select_owned
-from mnemolog.projections.stores.matching import fits, meeting
+from mnemolog.projections.stores.matching import build_matches, fits
 from mnemolog.projections.views import keys
 
 
@@ -59,9 +59,11 @@ class SelectedMemories:
         wanted, hidden = self.wanted, listed.hidden
         found = await gather(map(self._read_overdue, {source.partition for source in listed.sources}))
         matches = match_fields(agent=wanted.agent, invoker=wanted.invoker, key=wanted.key)
-        matches += wanted.contains + meeting(wanted.where)
-        return [row for rows in found for row in rows if "id" in row and fits(row, matches) and shown(row, hidden)]
+        matches += wanted.contains + build_matches(wanted.where)
+        return [row for rows in found for row in rows if "id" in row and fits(row, matches) and is_visible(row, hidden)]
 
     async def _read_overdue(self, partition: int) -> Sequence[Row]:
-        page = await self.store.page(partition, keys.expiring(self.tenant), newest_first=True, after=(self.now + 1, ""))
+        page = await self.store.page(
+            partition, keys.expiry_index(self.tenant), newest_first=True, after=(self.now + 1, "")
+        )
         return [row for _, _, row in page]

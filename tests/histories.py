@@ -9,7 +9,7 @@ from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CONTROL_KEY
 from mnemolog.domain.values.rules import Rules
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
 from tests.given import KEY, NOON
@@ -26,13 +26,13 @@ class Told:
         self.log = MemoryLog(lambda: next(clock), partitions=partitions, marker=lambda: self.dice.choice((0, 1, 3)))
         self.partitions = partitions
         self.clients = Clients(self.dice)
-        self._nodes: list[Sequencing] = []
+        self._nodes: list[SequencerLoop] = []
 
     async def more(self, rounds: int) -> Told:
         """Let the clients speak so many times, each time decided at once."""
         if not self._nodes:
             for partition in range(self.partitions):
-                node = Sequencing(self.log, lambda: MemorySnapshot(KEY), Rules(), partition, self.partitions)
+                node = SequencerLoop(self.log, lambda: MemorySnapshot(KEY), Rules(), partition, self.partitions)
                 await node.start()
                 self._nodes.append(node)
         for _ in range(rounds):

@@ -28,7 +28,7 @@ from qdrant_client import AsyncQdrantClient, models
 
 from mnemolog.domain.ports.storage import Point, Scope, VectorHit
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.qdrant_index.client import Collection, answered, connect
+from mnemolog.projections.qdrant_index.client import Collection, connect, translate_errors
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from tests import containers
 from tests.containers import skip_or_fail
@@ -175,7 +175,7 @@ async def versions(client: AsyncQdrantClient, where: Collection) -> dict[str, in
     """Return the ids and versions of all memories in a collection; of none where it is away, or there is none yet."""
     named = models.Filter(must_not=[models.IsEmptyCondition(is_empty=models.PayloadField(key="owner"))])
     try:
-        with answered():
+        with translate_errors():
             records, _ = await client.scroll(where.name, scroll_filter=named, limit=100_000, with_payload=["version"])
     except Unavailable:
         return {}
@@ -215,9 +215,9 @@ class OwnLoop:
         """Pass on."""
         return self.run(self.inner.search(scope, vector, top, among))
 
-    async def stored(self, identifiers: Sequence[str]) -> Sequence[str]:
+    async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Pass on."""
-        return self.run(self.inner.stored(identifiers))
+        return self.run(self.inner.find_stored(identifiers))
 
     async def count(self) -> int:
         """Pass on."""

@@ -97,7 +97,7 @@ def _metrics() -> str:
     from prometheus_client import CollectorRegistry
 
     from mnemolog.runtime.monitoring.metrics import Metrics
-    from mnemolog.runtime.monitoring.partitions import Standing
+    from mnemolog.runtime.monitoring.partitions import PartitionMetrics
 
     def rows(registry: CollectorRegistry) -> list[str]:
         found = []
@@ -108,7 +108,7 @@ def _metrics() -> str:
                 found.append(f"| `{name}` | {family.type} | {labels} | {family.documentation} |")
         return found
 
-    table = [*rows(Standing().registry), *rows(Metrics().registry)]
+    table = [*rows(PartitionMetrics().registry), *rows(Metrics().registry)]
     head = ["| Metric | Kind | Labels | What it says |", "|---|---|---|---|"]
     said = "All metrics at `/metrics`. [Operations](operations.md#metrics) explains the most important ones."
     return "\n".join(["# Metrics\n", f"{said}\n", *head, *sorted(table), ""])

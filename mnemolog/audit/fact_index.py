@@ -24,7 +24,7 @@ _NEAR = 8
 """Records between two wanted ones that are read along with them, because that is faster than another request."""
 
 
-class _Listed(NamedTuple):
+class _OffsetList(NamedTuple):
     """The wanted offsets of a partition, as far as they are below `end`."""
 
     offsets: Sequence[int]
@@ -34,7 +34,7 @@ class _Listed(NamedTuple):
 class Selection(NamedTuple):
     """Some records of a log."""
 
-    partitions: Mapping[int, _Listed]
+    partitions: Mapping[int, _OffsetList]
 
     def reader(self, log: Facts) -> Facts:
         """Return a log with these records, and all that are newer than the selection."""
@@ -83,10 +83,10 @@ class FactIndex:
     async def _select(self, lists: Mapping[int, Iterable[str]]) -> Selection:
         found = {}
         for partition, names in lists.items():
-            checkpoint = await self._store.reached(partition)
+            checkpoint = await self._store.read_checkpoint(partition)
             end = checkpoint.offset if checkpoint else 0
             each = [await self._read_list(partition, name, end) for name in names]
-            found[partition] = _Listed(each[0] if len(each) == 1 else sorted(set().union(*each)), end)
+            found[partition] = _OffsetList(each[0] if len(each) == 1 else sorted(set().union(*each)), end)
         return Selection(found)
 
     async def _read_list(self, partition: int, name: str, end: int) -> Sequence[int]:
@@ -100,7 +100,7 @@ class FactIndex:
 
 
 class _SelectedFacts:
-    def __init__(self, log: Facts, partitions: Mapping[int, _Listed]) -> None:
+    def __init__(self, log: Facts, partitions: Mapping[int, _OffsetList]) -> None:
         self._log, self._partitions = log, partitions
         self.end, self.commands, self.bounds = log.end, log.commands, log.bounds
 

@@ -2,7 +2,8 @@
 
 1. An audit never writes: the port `Facts` has no method that changes a log.
 2. Others write at the same time. A fact erased during a read is missing, and the `Erased` that explains it lies beyond
-   the end that the log had when the read began. That is not tampering: `explained` and `undisturbed` allow for it.
+   the end that the log had when the read began. That is not tampering: `read_until_explained` and `retry_if_disturbed`
+   allow for it.
 
 `Differences` collects what an audit finds wrong: the first hundred descriptions, and the total.
 """
@@ -66,7 +67,7 @@ async def pages(
         yield page
 
 
-async def explained(
+async def read_until_explained(
     log: Facts, partition: int, missing: Callable[[], set[tuple[int, int]]], start: int = 0, told: OnProgress = silent
 ) -> AsyncIterator[Sequence[FactRecord]]:
     """Yield records as `pages` does, and read on while facts are missing that may have been erased during the read.
@@ -85,7 +86,7 @@ async def explained(
         before = now
 
 
-async def undisturbed(attempt: Callable[[], Awaitable[_Result | None]]) -> _Result:
+async def retry_if_disturbed(attempt: Callable[[], Awaitable[_Result | None]]) -> _Result:
     """Repeat `attempt` until it returns a result; it returns None if an erasure interfered.
 
     Raises Unavailable after five attempts.
@@ -150,7 +151,7 @@ class About:
         return self.tenant is None or headers["tenant"] == self.tenant
 
 
-async def collected(
+async def collect_records(
     log: Facts, partitions: Sequence[int], wanted: Callable[[FactRecord], bool], told: OnProgress = silent
 ) -> list[FactRecord]:
     """Return the records that `wanted` accepts, partition by partition, oldest first, without those already erased."""

@@ -22,12 +22,12 @@ from typing import TypeVar, cast
 from weakref import WeakValueDictionary
 
 from mnemolog.audit.fact_index import FactIndex, Selection
-from mnemolog.audit.log_reader import About, Facts, collected
+from mnemolog.audit.log_reader import About, Facts, collect_records
 from mnemolog.audit.past import writes
-from mnemolog.audit.past.being_erased import Hiding
+from mnemolog.audit.past.being_erased import HidingReader
 from mnemolog.audit.past.earlier import earlier
-from mnemolog.audit.past.history import history, owned
-from mnemolog.audit.past.state_at import Moment, PastRow, Then, replayed
+from mnemolog.audit.past.history import history, select_owned_facts
+from mnemolog.audit.past.state_at import Moment, PastRow, PastState, replay_state
 from mnemolog.audit.verification.stores import Project
 from mnemolog.domain.ports.audit import AuditQuestion, Earlier, NotAsked, OnProgress, silent
 from mnemolog.domain.ports.queries import MemoryRow, is_current
@@ -75,12 +75,12 @@ class LogAudits:
 
     async def state(self, question: AuditQuestion, as_of: str, told: OnProgress = silent) -> Json:
         """Return the rows at a moment, and what has been erased since. Raises NotAsked."""
-        replay = partial(self._replayed, question=question, moment=_moment(as_of), told=told)
+        replay = partial(self._replay_state, question=question, moment=_moment(as_of), told=told)
         then, slot = await self._ask(question.tenant, await self._select(question), replay), self._about(question).slot
         if question.stream is not None and slot is not None and not all(lost.sure for lost in then.lost):
             # The other facts of the slot may tell whether erased ones came before the moment.
             then = await self._ask(question.tenant, await self._index.slots([slot]), replay)
-        return {"rows": [row.plain() for row in then.rows], "erased": _erased(then)}
+        return {"rows": [row.plain() for row in then.rows], "erased": _list_erased(then)}
 
     async def search(
         self, scope: Scope, query: str, threshold: float, top: int, as_of: str, told: OnProgress = silent
@@ -94,7 +94,7 @@ class LogAudits:
         rows = [row for row in rows if is_current(row.fields, time_then)]
         hits = await asyncio.get_running_loop().run_in_executor(self._threads, self._rank, query, rows, vectors)
         found = [row.plain() | {"similarity": cosine} for cosine, row in hits[:top] if reaches(cosine, threshold)]
-        return {"model": self._embedder.model, "value": found, "erased": _erased(then)}
+        return {"model": self._embedder.model, "value": found, "erased": _list_erased(then)}
 
     def open_past(self, scope: Scope, as_of: str) -> Past:
         """Return a reader of a scope's memories at a moment. Both raise NotAsked."""
@@ -131,12 +131,12 @@ class LogAudits:
 
     async def _read_memories(
         self, scope: Scope, as_of: str, told: OnProgress, selection: Selection | None = None, *, embed: bool
-    ) -> tuple[Then, list[PastRow], _VectorsByKey]:
+    ) -> tuple[PastState, list[PastRow], _VectorsByKey]:
         moment = _moment(as_of)
         question = AuditQuestion(scope.tenant, agent=scope.agent, invoker=scope.invoker)
 
-        async def read(log: Facts) -> tuple[Then, list[PastRow], _VectorsByKey]:
-            then = await self._replayed(log, question, moment, told)
+        async def read(log: Facts) -> tuple[PastState, list[PastRow], _VectorsByKey]:
+            then = await self._replay_state(log, question, moment, told)
             memories = [row for row in then.rows if row.kind == "memory"]
             if len(memories) > _MOST:
                 message = (
@@ -150,13 +150,13 @@ class LogAudits:
         return found
 
     async def _ask(self, tenant: str, selection: Selection, work: Callable[[Facts], Awaitable[_T]]) -> _T:
-        async def asked() -> _T:
+        async def run_query() -> _T:
             async with self._opened() as log:
                 return await work(selection.reader(log))
 
         turn = self._turns.get(tenant) or self._turns.setdefault(tenant, asyncio.Semaphore(1))
         await turn.acquire()
-        going = asyncio.get_running_loop().run_in_executor(self._threads, lambda: asyncio.run(asked()))
+        going = asyncio.get_running_loop().run_in_executor(self._threads, lambda: asyncio.run(run_query()))
 
         def over(done: asyncio.Future[_T]) -> None:
             turn.release()
@@ -186,15 +186,15 @@ class LogAudits:
     async def _history(self, log: Facts, question: AuditQuestion, told: OnProgress) -> Json:
         about = self._about(question)
 
-        def wanted(record: FactRecord) -> bool:
+        def is_wanted(record: FactRecord) -> bool:
             return about.wants(record) and record.headers["tenant"] == question.tenant
 
-        hiding, where = Hiding(log), about.partitions(self._partitions)
-        records = await collected(hiding, where, wanted, told)
+        hiding, where = HidingReader(log), about.partitions(self._partitions)
+        records = await collect_records(hiding, where, is_wanted, told)
         await hiding.caught_up(where)
         unknown = 0
         if about.owner is not None:
-            records, unknown = owned(records, *about.owner[1:])
+            records, unknown = select_owned_facts(records, *about.owner[1:])
         entries = [
             entry for entry in history(records, hiding) if entry.took or about.names(entry.stream, entry.subject)
         ]
@@ -202,13 +202,13 @@ class LogAudits:
             entries = [entry for entry in entries if entry.command == question.command]
         return {"entries": [entry.plain() for entry in entries], "unknownStreams": unknown}
 
-    async def _replayed(self, log: Facts, question: AuditQuestion, moment: Moment, told: OnProgress) -> Then:
+    async def _replay_state(self, log: Facts, question: AuditQuestion, moment: Moment, told: OnProgress) -> PastState:
         if question.command is not None:
             message = "a past state can be asked for a stream, an owner or the tenant, not for a command"
             raise NotAsked(message)
         about = self._about(question)
         only = _OfTenant(log, question.tenant)
-        return await replayed(only, self._partitions, about, moment, self._project, told)
+        return await replay_state(only, self._partitions, about, moment, self._project, told)
 
     def _rank(self, query: str, memories: Sequence[PastRow], vectors: _VectorsByKey) -> list[tuple[float, PastRow]]:
         """Return the memories with their similarity, best first; of equal ones the query's own text, then by id."""
@@ -265,7 +265,7 @@ def _moment(text: str) -> Moment:
         raise NotAsked(message) from None
 
 
-def _erased(then: Then) -> list[Json]:
+def _list_erased(then: PastState) -> list[Json]:
     return [lost.plain() for lost in then.lost]
 
 

@@ -369,7 +369,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             command.add_argument("--heads", type=Path, metavar="FOLDER", help="a folder of signed heads")
     options = parser.parse_args(arguments)
     try:
-        sys.stdout.write(f"{_checked(options)}\n")
+        sys.stdout.write(f"{_run_checks(options)}\n")
     except Refused as refused:
         sys.stdout.write(f"REFUSED  {refused}\n")
         return 1
@@ -389,7 +389,7 @@ def _key(text: str) -> str:
     return text
 
 
-def _checked(options: argparse.Namespace) -> str:
+def _run_checks(options: argparse.Namespace) -> str:
     folder = options.path if options.verb == "heads" else options.heads
     heads: Sequence[Mapping[str, Any]] = ()
     if folder is not None:

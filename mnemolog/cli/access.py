@@ -98,7 +98,7 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
                         used = last_uses(await hand.usage.uses())
                         for row in rows:
                             row["last_used"] = used.get((row["tenant"], f"{options.kind[:-1]}/{row['id']}"))
-                    text = _listed(rows, as_json=options.json)
+                    text = _format_list(rows, as_json=options.json)
     except ValidationError as error:
         message = f"this cannot be: {explain(error)}"
         raise BadConfiguration(message) from None
@@ -107,11 +107,11 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
         raise BadConfiguration(message) from None
     sys.stdout.write(text)
     if options.verb == "create" and settings.runtime != "kafka" and served is None:
-        _unused(settings.data.resolve(), known=known, as_json=options.json)
+        _warn_if_unused(settings.data.resolve(), known=known, as_json=options.json)
     return 0
 
 
-def _unused(folder: Path, *, known: bool, as_json: bool) -> None:
+def _warn_if_unused(folder: Path, *, known: bool, as_json: bool) -> None:
     """Warn that no server uses this folder: its path may be mistyped, or the server has not been started yet."""
     if not known:
         sys.stderr.write(
@@ -127,7 +127,7 @@ async def _create(hand: Operator, settings: Settings, options: argparse.Namespac
         message = "--tenant must be a name without a slash: a slash separates a provider from its subscribers"
         raise BadConfiguration(message)
     if options.kind == "keys":
-        return _printed(await create(hand, settings, options), as_json=options.json)
+        return _format_credential(await create(hand, settings, options), as_json=options.json)
     secret = secrets.token_urlsafe(32)
     roles = list(dict.fromkeys(options.role or []))
     if options.kind == "tokens":
@@ -140,25 +140,25 @@ async def _create(hand: Operator, settings: Settings, options: argparse.Namespac
             secret = token_of(secret, options.user)
             given["user_sha256"] = user_mark(identifier, options.user)
         target = NewTokenTarget(token=identifier, token_sha256=hashlib.sha256(secret.encode()).hexdigest())
-        command: Command = CreateToken(target=target, parts=(NewToken.model_validate(_said(given)),))
+        command: Command = CreateToken(target=target, parts=(NewToken.model_validate(_select_given(given)),))
         await hand.submit(options.tenant, command)
         made = {"id": identifier, "token": secret, "tenant": options.tenant}
         made |= {"user": options.user} if options.user is not None else {}
         paste = "" if options.json else f"export MNEMOLOG_URL={options.url} MNEMOLOG_TOKEN={secret}\n"
-        return _printed(made, as_json=options.json) + paste
+        return _format_credential(made, as_json=options.json) + paste
     identifier = options.id or f"c-{secrets.token_hex(6)}"
     part = _client(options, roles)
     made_for = NewClientTarget(client=identifier, secret_sha256=hashlib.sha256(secret.encode()).hexdigest())
     await hand.submit(options.tenant, CreateClient(target=made_for, parts=(part,)))
     made = {"id": identifier, "secret": secret, "tenant": options.tenant}
     if options.json:
-        return _printed(made, as_json=True)
-    return _printed(made, as_json=False) + _uaa(options, identifier, secret)
+        return _format_credential(made, as_json=True)
+    return _format_credential(made, as_json=False) + _uaa(options, identifier, secret)
 
 
 def _client(options: argparse.Namespace, roles: Sequence[str]) -> NewClient:
     given: dict[str, Any] = {"roles": list(roles), "admin": not options.no_admin and not roles}
-    given |= _said({"ends": _end(options.expires)})
+    given |= _select_given({"ends": _end(options.expires)})
     if options.identityzone is not None:
         given["identity_zone"] = options.identityzone
     if options.subscribers is not None:
@@ -182,7 +182,7 @@ def _end(text: str | None) -> int | None:
     return ends
 
 
-def _said(given: Mapping[str, Any]) -> dict[str, Any]:
+def _select_given(given: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in given.items() if value is not None}
 
 
@@ -209,7 +209,7 @@ async def _revoke(hand: Operator, options: argparse.Namespace) -> str:
         message = f"{options.kind}: {several if found else f'there is none with the id {options.id}'}"
         raise NoSuchCredential(message)
     await hand.submit(found[0]["tenant"], _revocation(options.kind, options.id))
-    return _printed({"revoked": options.id, "tenant": found[0]["tenant"]}, as_json=options.json)
+    return _format_credential({"revoked": options.id, "tenant": found[0]["tenant"]}, as_json=options.json)
 
 
 def _revocation(kind: str, identifier: str) -> Command:
@@ -250,7 +250,7 @@ def _cell(value: object) -> str:
             return str(value)
 
 
-def _listed(rows: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
+def _format_list(rows: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
     if as_json:
         return json.dumps([dict(row) for row in rows], indent=2) + "\n"
     if rows and read_by_a_person():
@@ -272,7 +272,7 @@ def _listed(rows: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
     return "".join(f"{line}\n" for line in lines) or "none yet\n"
 
 
-def _printed(made: Mapping[str, str], *, as_json: bool) -> str:
+def _format_credential(made: Mapping[str, str], *, as_json: bool) -> str:
     if as_json:
         return json.dumps(made) + "\n"
     return "".join(f"{name:<7} {value}\n" for name, value in made.items())
@@ -300,5 +300,5 @@ def add_credential_verbs(
 
 def run_verb(settings: Settings, options: argparse.Namespace) -> int:
     """Run `create`, `revoke` or `list`."""
-    with secret_file.kept(options):
+    with secret_file.redirect_output(options):
         return asyncio.run(run(settings, options))

@@ -53,12 +53,12 @@ def add_config(parser: argparse.ArgumentParser) -> None:
 
 def _show(settings: Settings, options: argparse.Namespace) -> int:
     from mnemolog.cli.terminal.tables import read_by_a_person, table
-    from mnemolog.runtime.settings.reference import described, masked
+    from mnemolog.runtime.settings.reference import describe_settings, mask_secrets
 
     if options.json or not read_by_a_person():
-        sys.stdout.write(described(settings, as_json=options.json))
+        sys.stdout.write(describe_settings(settings, as_json=options.json))
         return 0
-    rows = [(f"{PREFIX}{name.upper()}", str(value), MEANINGS[name]) for name, value in masked(settings).items()]
+    rows = [(f"{PREFIX}{name.upper()}", str(value), MEANINGS[name]) for name, value in mask_secrets(settings).items()]
     table(("setting", "value", "what it is"), rows)
     return 0
 
@@ -74,9 +74,9 @@ def _rules(settings: Settings, options: argparse.Namespace) -> int:
 def _check(settings: Settings, options: argparse.Namespace) -> int:
     """Print hints. Invalid settings have been refused before."""
     del options
-    from mnemolog.runtime.monitoring.tracing import tracing
+    from mnemolog.runtime.monitoring.tracing import create_tracing
 
-    tracing("check").close()  # also checks the standard OpenTelemetry variables, which a start would refuse
+    create_tracing("check").close()  # also checks the standard OpenTelemetry variables, which a start would refuse
     said = list(hints(settings))
     sys.stdout.write("".join(f"note: {hint}\n" for hint in said) + "the settings can be used\n")
     return 0

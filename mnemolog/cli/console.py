@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from mnemolog.cli.terminal.options import common, runtime
 from mnemolog.runtime.console.links import Links, only_tenant
-from mnemolog.runtime.data_folder import existing
+from mnemolog.runtime.data_folder import require_folder
 from mnemolog.runtime.deployment import operator
 from mnemolog.runtime.embedded.first_start import address
 from mnemolog.runtime.embedded.tenants import DEFAULT, choose_tenant
@@ -39,11 +39,11 @@ def _run(settings: Settings, options: argparse.Namespace) -> int:
         return 0
     from mnemolog.runtime.embedded.server import serve
 
-    sys.stderr.write(f"No server runs on {existing(settings).path}, so the console runs here until Ctrl-C.\n")
+    sys.stderr.write(f"No server runs on {require_folder(settings).path}, so the console runs here until Ctrl-C.\n")
     return serve(replace(settings, host="127.0.0.1", port=0, console="on", no_auth=False), print_link)
 
 
 async def _find_tenant(settings: Settings) -> str:
-    default = DEFAULT if settings.runtime == "kafka" else choose_tenant(existing(settings))
+    default = DEFAULT if settings.runtime == "kafka" else choose_tenant(require_folder(settings))
     async with operator(settings) as connection:
         return await only_tenant(connection.queries, default)

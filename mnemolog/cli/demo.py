@@ -57,14 +57,14 @@ def _start_server(stopping: ExitStack, data: Path, port: int = 0) -> ServerProce
     return server.wait_ready()
 
 
-class Running(NamedTuple):
+class DemoServer(NamedTuple):
     """A running server, and the data folder for commands."""
 
     url: str
     data: Path
 
 
-def story(server: Running | ServerProcess) -> int:
+def story(server: DemoServer | ServerProcess) -> int:
     """Run the steps that work on any runtime, on a running server; return 0 if all succeeded."""
     sdks = _import_sdks()
     _say(f"1. A gateway of the distributed runtime: {server.url}")
@@ -96,7 +96,7 @@ def _import_sdks() -> _Sdks:
         raise Unavailable(message) from error
 
 
-def _show_recall(server: Running | ServerProcess) -> None:
+def _show_recall(server: DemoServer | ServerProcess) -> None:
     _say("2. A chat that remembers, through mnemolog's own client")
     token = run_json("tokens", "create", "--tenant", "acme", "--data", str(server.data))["token"]
     with Memory(server.url, token=token) as memory:
@@ -113,7 +113,7 @@ def _show_recall(server: Running | ServerProcess) -> None:
             _note(f"the log records that the answer {answer.text!r} was given the allergy")
 
 
-def _show_sessions(sdks: _Sdks, server: Running | ServerProcess) -> None:
+def _show_sessions(sdks: _Sdks, server: DemoServer | ServerProcess) -> None:
     datarobot, spaces = sdks.datarobot, sdks.spaces
     _say("3. A conversation, through DataRobot's SDK")
     token = run_json("tokens", "create", "--tenant", "acme", "--user", "ann", "--data", str(server.data))
@@ -135,7 +135,7 @@ def _show_sessions(sdks: _Sdks, server: Running | ServerProcess) -> None:
         _note(f"  [{event.sequence_id}] {event.emitter_type}: {event.body['content']}")
 
 
-def _show_search(sdks: _Sdks, server: Running | ServerProcess) -> Any:
+def _show_search(sdks: _Sdks, server: DemoServer | ServerProcess) -> Any:
     sap = sdks.sap
     _say("4. Memories, and a search by meaning, through SAP's SDK")
     made = run_json("clients", "create", "--tenant", "acme", "--data", str(server.data))
@@ -212,7 +212,7 @@ def add_demo(parser: argparse.ArgumentParser) -> None:
 
 def _run_demo(settings: Settings, options: argparse.Namespace) -> int:
     if options.url:
-        return story(Running(options.url.rstrip("/"), settings.data))
+        return story(DemoServer(options.url.rstrip("/"), settings.data))
     signal.signal(signal.SIGTERM, _exit_on_signal)
     return demo()
 

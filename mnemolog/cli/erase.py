@@ -9,7 +9,7 @@ import sys
 from collections.abc import Sequence
 
 from mnemolog.cli.terminal.options import bind_command, sub, verbs
-from mnemolog.cli.terminal.tables import escaped
+from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.runtime.bootstrap import open_services
@@ -39,7 +39,7 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
     counts = _count_tenant(last) if options.kind == "tenant" else {options.kind: len(requests)} | learned
     _print_counts(options, "erased", counts, **last.model_dump(include={"reason", "left", "held"}, exclude_unset=True))
     if last.reason == "hold":
-        names = escaped(", ".join(last.held))
+        names = escape_controls(", ".join(last.held))
         sys.stderr.write(f"not all: the legal hold of {names} keeps the rest; run this again when it is released\n")
     elif not last.done:
         sys.stderr.write("not erased: the sequencers or projectors are behind; run this again\n")
@@ -94,18 +94,18 @@ def add_erase(parser: argparse.ArgumentParser) -> None:
         command = sub(group, kind, what)
         command.add_argument("ids", nargs="+", metavar="ID", type=str.lower, help="what to erase")
         add_tenant_option(command, "the tenant of the data")
-        _erasing(command, kind)
+        _add_erase_options(command, kind)
     owner = sub(group, "owner", "all memories and messages of one agent and invoker")
     owner.add_argument("agent", help="the agent")
     owner.add_argument("invoker", help="the invoker")
     add_tenant_option(owner, "the tenant of the data")
-    _erasing(owner, "owner")
+    _add_erase_options(owner, "owner")
     tenant = sub(group, "tenant", "all memories, messages and memory spaces of a tenant; credentials and policy stay")
     tenant.add_argument("tenant", help="the tenant")
-    _erasing(tenant, "tenant")
+    _add_erase_options(tenant, "tenant")
 
 
-def _erasing(command: argparse.ArgumentParser, kind: str) -> None:
+def _add_erase_options(command: argparse.ArgumentParser, kind: str) -> None:
     command.add_argument("--dry-run", action="store_true", help="only show what would be erased")
     bind_command(command, _run_erase, kind=kind)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from mnemolog.audit.transfer.erasure_list import read, write
 from mnemolog.cli.terminal.options import common, runtime, sub, verbs
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import audited, operator
+from mnemolog.runtime.deployment import open_audit_log, operator
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention.erasure_list import apply
@@ -21,7 +21,7 @@ async def write_list(settings: Settings, options: argparse.Namespace) -> int:
     """Write the list of a log's erasures."""
     created = to_text(now())
     with Bar() as bar:
-        async with audited(settings) as here:
+        async with open_audit_log(settings) as here:
             count = await write(here.log, here.partitions, options.file, created, bar.tell)
     sys.stdout.write(f"{count:,} erasures, deletions and revocations as of {created} in {options.file}\n")
     return 0
@@ -31,7 +31,7 @@ async def apply_list(settings: Settings, options: argparse.Namespace) -> int:
     """Apply a list to the log of these settings."""
     erasures = read(options.file)
     with Bar() as bar:
-        async with audited(settings) as here, operator(settings) as held:
+        async with open_audit_log(settings) as here, operator(settings) as held:
             done = await apply(here, held, erasures, bar.tell, force=options.force)
     sys.stdout.write(f"{done:,} things had come back and are erased again\n")
     return 0

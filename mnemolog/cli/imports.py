@@ -12,7 +12,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from mnemolog.cli.connection import add_connection_options, memory_exists, open_memory
-from mnemolog.cli.terminal.tables import escaped
+from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.client.importer import ImportReport, import_items, read_exports
 from mnemolog.client.importer.readers import FORMATS
 from mnemolog.client.importer.writer import AGENT
@@ -48,8 +48,8 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
             write=not options.dry_run,
         )
     lines = [json.dumps(asdict(report))] if options.json else _describe_report(report, dry_run=options.dry_run)
-    sys.stdout.writelines(f"{escaped(line)}\n" for line in lines)
-    sys.stderr.writelines(f"mnemolog: {escaped(problem)}\n" for problem in report.problems)
+    sys.stdout.writelines(f"{escape_controls(line)}\n" for line in lines)
+    sys.stderr.writelines(f"mnemolog: {escape_controls(problem)}\n" for problem in report.problems)
     if unlisted := report.failed - len(report.problems):
         sys.stderr.write(f"mnemolog: and {unlisted:,} more\n")
     return int(report.failed > 0)

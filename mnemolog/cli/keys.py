@@ -75,5 +75,5 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
 
 
 def _authority(settings: Settings, options: argparse.Namespace) -> int:
-    with secret_file.kept(options):
+    with secret_file.redirect_output(options):
         return authority(settings, options)

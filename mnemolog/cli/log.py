@@ -17,8 +17,8 @@ from mnemolog.cli.terminal.tables import read_by_a_person
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.usage import UsageScope
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
-from mnemolog.runtime.data_folder import existing
-from mnemolog.runtime.operator_reads import shown
+from mnemolog.runtime.data_folder import require_folder
+from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.sqlite import SqliteLog
 
@@ -29,10 +29,10 @@ _WIDTH = 160
 
 async def show(settings: Settings, stream: str | None, *, last: int, follow: bool, as_json: bool) -> int:
     """Print facts, oldest first; with `follow`, continue until interrupted. Raises Unavailable."""
-    log = existing(settings).log()
+    log = require_folder(settings).log()
     seen: Counter[str] = Counter()
     try:
-        records = await _chosen(log, stream, last)
+        records = await _select_facts(log, stream, last)
         if not records and not follow:
             sys.stderr.write("there is no such fact yet\n" if stream else "the log is empty\n")
             return 1 if stream else 0
@@ -46,11 +46,11 @@ async def show(settings: Settings, stream: str | None, *, last: int, follow: boo
                 await asyncio.sleep(_POLL)
     finally:
         await log.close()
-        await shown(settings, seen, UsageScope(stream=stream))
+        await record_reads(settings, seen, UsageScope(stream=stream))
     return 0
 
 
-async def _chosen(log: SqliteLog, stream: str | None, last: int) -> Sequence[FactRecord]:
+async def _select_facts(log: SqliteLog, stream: str | None, last: int) -> Sequence[FactRecord]:
     if stream is not None:
         return await log.stream(stream)
     end = await log.end(0)
@@ -77,14 +77,14 @@ def _print(records: Sequence[FactRecord], *, as_json: bool, seen: Counter[str]) 
     seen.update(record.headers["tenant"] for record in records if record.value is not None)
     for record in records:
         if watched:
-            _shown(record)
+            _print_fact(record)
         else:
             text = json.dumps(_plain(record), ensure_ascii=False) if as_json else line(record)
-            sys.stdout.write(tables.escaped(text) + "\n")
+            sys.stdout.write(tables.escape_controls(text) + "\n")
     sys.stdout.flush()
 
 
-def _shown(record: FactRecord) -> None:
+def _print_fact(record: FactRecord) -> None:
     """Print a fact for a person in two lines, cut to the terminal's width: what happened, and the content."""
     at = (f"{record.offset:>6}", "dim")
     if record.value is None:

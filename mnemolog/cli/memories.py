@@ -11,7 +11,7 @@ from datetime import datetime
 from typing import Any
 
 from mnemolog.cli.connection import add_connection_options, find_server, memory_exists, open_memory
-from mnemolog.cli.terminal.tables import escaped
+from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.client import Memory
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime.settings.settings import Settings
@@ -58,7 +58,7 @@ def print_json(result: object) -> None:
 
 def print_row(*cells: object) -> None:
     """Print one line with tabs between its cells, whatever characters they contain."""
-    sys.stdout.write("\t".join(escaped(str(cell)) for cell in cells) + "\n")
+    sys.stdout.write("\t".join(escape_controls(str(cell)) for cell in cells) + "\n")
 
 
 def warn_of_missing(count: int) -> None:

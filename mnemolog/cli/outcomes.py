@@ -13,7 +13,7 @@ from mnemolog.domain.codec import encode_outcome
 from mnemolog.domain.values.outcomes import Accepted, Rejected
 from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.deployment import deployment
-from mnemolog.runtime.ports import Heard
+from mnemolog.runtime.ports import PartitionOutcome
 from mnemolog.runtime.settings.settings import Settings
 
 
@@ -28,7 +28,7 @@ async def tail(settings: Settings, *, last: int, follow: bool, as_json: bool) ->
     return 0
 
 
-def line(heard: Heard) -> str:
+def line(heard: PartitionOutcome) -> str:
     """Return an outcome as one line: the command's place and id, and its result."""
     outcome = heard.outcome
     at = f"{heard.partition}@{outcome.source or outcome.position}"
@@ -42,7 +42,7 @@ def line(heard: Heard) -> str:
             return f"{at:>12}  {outcome.command}  rejected  {reason}: {detail}"
 
 
-def _plain(heard: Heard) -> dict[str, Any]:
+def _plain(heard: PartitionOutcome) -> dict[str, Any]:
     value = json.loads(encode_outcome(heard.outcome).value)
     return {"command": heard.outcome.command, "partition": heard.partition, **value}
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from mnemolog.cli.erase import wait_for_eraser
 from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
-from mnemolog.cli.terminal.tables import escaped
+from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.person_copy import page
 from mnemolog.domain.values.errors import Unavailable
@@ -65,7 +65,7 @@ async def _list(services: Services, ctx: Context, *, in_json: bool) -> None:
         for one in found.items:
             counts = _describe_counts(one.model_dump(exclude={"user"}))
             text = json.dumps(one.model_dump(), ensure_ascii=False) if in_json else f"{one.user}: {counts}"
-            sys.stdout.write(f"{escaped(text)}\n")
+            sys.stdout.write(f"{escape_controls(text)}\n")
         after = found.next
 
 
@@ -88,7 +88,7 @@ async def _erase(settings: Settings, ctx: Context, who: PersonRef, options: argp
     _warn_of_similar(result.similar, "erased", compared=result.compared)
     if not result.done:
         sys.stderr.write(
-            f"not all: the legal hold of {escaped(', '.join(result.held))} keeps"
+            f"not all: the legal hold of {escape_controls(', '.join(result.held))} keeps"
             f" {_describe_counts(result.left.model_dump())} until it is released. There is no receipt before.\n"
         )
         return 1
@@ -104,14 +104,14 @@ def _print_preview(preview: PersonPreview, *, in_json: bool) -> None:
     _warn_of_similar(preview.similar, "included")
     if preview.held:
         share = "all" if preview.user in preview.held else "some"
-        sys.stderr.write(f"the legal hold of {escaped(', '.join(preview.held))} keeps {share} of it\n")
+        sys.stderr.write(f"the legal hold of {escape_controls(', '.join(preview.held))} keeps {share} of it\n")
 
 
 def _warn_of_similar(names: Sequence[str], verb: str, *, compared: bool = True) -> None:
     if not compared:
         sys.stderr.write("not all users were checked for similar names; `people erase --dry-run` checks all\n")
     if names:
-        sys.stderr.write(f"not {verb}, but perhaps the same person: {escaped(shlex.join(names))}\n")
+        sys.stderr.write(f"not {verb}, but perhaps the same person: {escape_controls(shlex.join(names))}\n")
 
 
 def _describe_counts(counts: Mapping[str, int]) -> str:
@@ -149,7 +149,7 @@ def _dump_json(document: object) -> str:
 
 def _put(out: Path | None, text: str) -> None:
     if out is None:
-        sys.stdout.writelines(f"{escaped(line)}\n" for line in text.removesuffix("\n").split("\n"))
+        sys.stdout.writelines(f"{escape_controls(line)}\n" for line in text.removesuffix("\n").split("\n"))
         return
     try:
         out.write_text(text, "utf-8")

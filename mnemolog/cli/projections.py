@@ -24,13 +24,13 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
     """Run `status` or `rebuild`; return the exit code. Raises BadConfiguration, Unavailable."""
     where = deployment(settings)
     if options.verb == "status":
-        live, partitions = await where.projected()
-        return _shown(partitions, live, as_json=options.json)
+        live, partitions = await where.read_view_status()
+        return _print_status(partitions, live, as_json=options.json)
     with Bar() as bar:
         return await where.rebuild_views(bar, options.jobs or os.cpu_count() or 1, accept=options.accept)
 
 
-def _shown(partitions: Sequence[PartitionProgress], live: str, *, as_json: bool) -> int:
+def _print_status(partitions: Sequence[PartitionProgress], live: str, *, as_json: bool) -> int:
     if as_json:
         sys.stdout.write(json.dumps({"live": live, "partitions": partitions}, indent=2) + "\n")
         return 0

@@ -56,7 +56,7 @@ _PAGE = 5_000
 _POLL = 0.02
 
 
-class _Appended:
+class _PendingCommand:
     """A command, and its offset once it has been written."""
 
     def __init__(self, transport: LocalTransport, record: CommandRecord) -> None:
@@ -92,7 +92,7 @@ class LocalTransport:
         self._log = self._folder.log()
         self._lock = SequencingLock(self._folder)
         self._entropy = Entropy()
-        self._gathered: list[_Appended] = []
+        self._gathered: list[_PendingCommand] = []
         self._expected = Expected()
         self._heard = self._loop.run(self._log.outcomes_end(0))
 
@@ -103,7 +103,7 @@ class LocalTransport:
         secret = self._entropy.take(32)
         value = bounded(wish, lambda: command_value(secret, wish.target, wish.parts))
         headers = command_headers(identifier, wish.command.TYPE, self._tenant, self._actor, wish.trace)
-        answer = _Appended(self, CommandRecord(str(slot), {**headers, **self._signs(headers, value)}, value))
+        answer = _PendingCommand(self, CommandRecord(str(slot), {**headers, **self._signs(headers, value)}, value))
         receipt = Receipt(identifier, answer)
         self._expected.add(receipt)
         self._gathered.append(answer)
@@ -184,13 +184,13 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     complaints: list[str] = []
     try:
         with ExitStack() as held:
-            lines = _opened(options.file, held)
+            lines = _open_input(options.file, held)
             whole = _length(options.file)
             publisher = held.enter_context(_publisher(settings, options))
             bar = held.enter_context(Bar())
             name = options.name or ("-" if options.file == "-" else Path(options.file).name)
             found = documents(lines_of(lines, options.encoding or ""))
-            for chunk in _decided(publisher, _published(publisher, found, name, options.start)):
+            for chunk in _await_outcomes(publisher, _publish_chunks(publisher, found, name, options.start)):
                 for line, outcome in chunk:
                     _count(report, complaints, line, outcome)
                 if whole > _CHUNK:
@@ -253,7 +253,7 @@ def _credentials(files: Sequence[Path]) -> dict[str, str]:
     return found
 
 
-def _opened(file: str, held: ExitStack) -> IO[bytes]:
+def _open_input(file: str, held: ExitStack) -> IO[bytes]:
     if file == "-":
         return sys.stdin.buffer
     try:
@@ -271,7 +271,7 @@ def _length(file: str) -> int:
         return sum(1 for _ in lines)
 
 
-def _published(publisher: Publisher, found: Iterator[Document], name: str, start: int) -> Iterator[list[_Line]]:
+def _publish_chunks(publisher: Publisher, found: Iterator[Document], name: str, start: int) -> Iterator[list[_Line]]:
     """Publish the documents and yield their lines in chunks."""
     chunk: list[_Line] = []
     said = Counter[bytes]()
@@ -300,7 +300,9 @@ def _line(publisher: Publisher, document: Document, key: str) -> _Line:
         return _Line(*at, None, str(error))
 
 
-def _decided(publisher: Publisher, chunks: Iterator[list[_Line]]) -> Iterator[list[tuple[_Line, Outcome | None]]]:
+def _await_outcomes(
+    publisher: Publisher, chunks: Iterator[list[_Line]]
+) -> Iterator[list[tuple[_Line, Outcome | None]]]:
     """Yield chunks with their outcomes, while later chunks are being published."""
     ahead: deque[list[_Line]] = deque()
     for chunk in chunks:
@@ -354,7 +356,7 @@ def _print(report: PublishReport, complaints: Sequence[str], *, as_json: bool) -
         sys.stdout.write(f"{there} of {report.lines} are in the log; the others are named above\n")
 
 
-def _encoding(name: str) -> str:
+def _parse_encoding(name: str) -> str:
     """Return the normal name of an encoding. Raises ArgumentTypeError."""
     try:
         return codecs.lookup(name).name
@@ -380,7 +382,7 @@ def add_publish(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--signing", type=Path, metavar="FILE", help="a key file from `keys create --json`, to sign as its actor"
     )
-    parser.add_argument("--encoding", type=_encoding, help="the file's encoding, if it is not UTF-8 or UTF-16")
+    parser.add_argument("--encoding", type=_parse_encoding, help="the file's encoding, if it is not UTF-8 or UTF-16")
     parser.add_argument("--name", help="the run's name, part of the lines' keys (default: the file's name)")
     parser.add_argument("--from", dest="start", type=count, default=1, metavar="N", help="the first line to publish")
     common(parser)

@@ -15,7 +15,7 @@ from mnemolog.audit.proof.erasure_receipt import not_cleaned
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.options import bind_command, sub, verbs
 from mnemolog.domain.values.times import SECOND, to_text
-from mnemolog.runtime.deployment import audited, deployment, operator
+from mnemolog.runtime.deployment import deployment, open_audit_log, operator
 from mnemolog.runtime.operator import CommandRejected, Operator
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import Bar
@@ -40,9 +40,9 @@ async def status(held: Operator, settings: Settings, *, scan: bool, as_json: boo
     With `scan`, also search the log's files, which reads the whole topic of facts twice.
     """
     rows = await _hidden_by_tenant(held)
-    places = [*await deployment(settings).uncleaned()]
+    places = [*await deployment(settings).find_unpurged()]
     if scan:
-        places += await _scanned(settings)
+        places += await _scan_topics(settings)
     rows += [_row(None, one.place, one.amount, one.since) for one in places if one.amount]
     if as_json:
         sys.stdout.write(json.dumps(rows, indent=2) + "\n")
@@ -79,8 +79,8 @@ def _row(tenant: str | None, kind: str, count: int, since: int | None) -> dict[s
     }
 
 
-async def _scanned(settings: Settings) -> Sequence[NotPurged]:
-    async with audited(settings) as here:
+async def _scan_topics(settings: Settings) -> Sequence[NotPurged]:
+    async with open_audit_log(settings) as here:
         with Bar() as bar:
             facts = [await not_cleaned(here.log, partition, bar.tell) for partition in range(here.partitions)]
         kept, oldest = 0, []

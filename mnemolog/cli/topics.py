@@ -28,20 +28,20 @@ from aiokafka.errors import KafkaError, for_code
 
 from mnemolog.audit.transfer.copying import PartitionedLog, move
 from mnemolog.cli.terminal.options import as_json, count, sub, verbs
-from mnemolog.domain.ports.usage import UsageWanted
+from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.times import to_text
 from mnemolog.domain.values.topics import DEAD_LETTERS
 from mnemolog.runtime.distributed.clients import cluster
-from mnemolog.runtime.distributed.topic_settings import IN_SYNC, TopicSpec, advice, differences, wanted
+from mnemolog.runtime.distributed.topic_settings import IN_SYNC, TopicSpec, advice, declare_topics, differences
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.inbox.offsets import wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_tail import tail_topic
-from mnemolog.workers.log.kafka_topics import ExistingTopic, found, inspect
+from mnemolog.workers.log.kafka_topics import ExistingTopic, describe_topics, inspect
 from mnemolog.workers.usage.kafka import KafkaUsage
 
 _EXISTS = 36
@@ -54,7 +54,7 @@ async def run(settings: Settings, options: argparse.Namespace, say: Callable[[st
     """Run `create`, `check` or `show`; return the exit code. Raises BadConfiguration, Unavailable."""
     where = cluster(settings)
     accepted = getattr(options, "accept", None) or ()
-    declared = wanted(where, replication=options.replication, in_sync=options.min_insync, accepted=accepted)
+    declared = declare_topics(where, replication=options.replication, in_sync=options.min_insync, accepted=accepted)
     admin = AIOKafkaAdminClient(bootstrap_servers=where.servers, **where.options)
     try:
         await admin.start()
@@ -74,7 +74,7 @@ async def run(settings: Settings, options: argparse.Namespace, say: Callable[[st
 
 
 async def _there(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
-    return await found(admin, [topic.name for topic in declared])
+    return await describe_topics(admin, [topic.name for topic in declared])
 
 
 async def _create(
@@ -141,7 +141,7 @@ def _check(
 def _show(
     declared: Sequence[TopicSpec], there: Mapping[str, ExistingTopic], say: Callable[[str], object], *, as_json: bool
 ) -> int:
-    shown = [_shown(topic, there.get(topic.name)) for topic in declared]
+    shown = [_describe_topic(topic, there.get(topic.name)) for topic in declared]
     if as_json:
         say(json.dumps(shown, indent=2) + "\n")
         return 0
@@ -152,7 +152,7 @@ def _show(
     return 0
 
 
-def _shown(topic: TopicSpec, there: ExistingTopic | None) -> dict[str, Any]:
+def _describe_topic(topic: TopicSpec, there: ExistingTopic | None) -> dict[str, Any]:
     names = dict.fromkeys([*topic.settings, *topic.advised, IN_SYNC])
     return {
         "name": topic.name,
@@ -187,7 +187,7 @@ def repartition(settings: Settings, options: argparse.Namespace) -> int:
     if asyncio.run(run(fresh, made, lambda _: None)):
         message = f"there are topics under {new.prefix} already, with other settings: see mnemolog topics check"
         raise Unavailable(message)
-    facts, used = asyncio.run(_moved(old, new))
+    facts, used = asyncio.run(_copy_topics(old, new))
     sys.stdout.write(
         f"{facts:,} facts and {used:,} usage records are under {new.prefix} in {new.partitions} partitions; the heads"
         f" of all slots are equal\nstart everything with MNEMOLOG_TOPIC_PREFIX={new.prefix} and"
@@ -205,7 +205,7 @@ def _number(text: str) -> int:
     return int(text)
 
 
-async def _moved(old: Cluster, new: Cluster) -> tuple[int, int]:
+async def _copy_topics(old: Cluster, new: Cluster) -> tuple[int, int]:
     source, target = KafkaLog(old), KafkaLog(new)
     before, after = KafkaUsage(old), KafkaUsage(new)
     try:
@@ -214,7 +214,7 @@ async def _moved(old: Cluster, new: Cluster) -> tuple[int, int]:
             await target.start()
             await wait_forwarded(old, 0)  # the inbox is not copied
             facts = await move(PartitionedLog(source, old.partitions), PartitionedLog(target, new.partitions), bar.tell)
-            records = await before.records(UsageWanted())
+            records = await before.records(UsageFilter())
             await after.write(records)
             await after.write_uses(await before.uses())
         return facts, len(records)

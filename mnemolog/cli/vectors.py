@@ -17,8 +17,8 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.edge_index.folder import Identity, identity_in
 from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.edge_index.migration import beside, drop, hand_over, is_ready, left_beside, mark_ready
-from mnemolog.projections.vectors.reindexing import Compared, Index, Reindexing
-from mnemolog.runtime.data_folder import Folder, existing
+from mnemolog.projections.vectors.reindexing import Index, IndexComparison, Reindexer
+from mnemolog.runtime.data_folder import Folder, require_folder
 from mnemolog.runtime.embedded.views import open_views
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.search.model import load_embedder, load_indexed
@@ -27,7 +27,7 @@ from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
 async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int:
     """Build an index beside the current one, or delete unused ones; return the exit code. Raises Unavailable."""
-    folder = existing(settings)
+    folder = require_folder(settings)
     if options.drop:
         return _drop_in_folder(folder)
     embedder = load_embedder(replace(settings, model=options.model))
@@ -43,7 +43,7 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
         stack.push_async_callback(store.close)
         old = await _old(settings, folder, stack)
         with Bar() as bar:
-            work = Reindexing(log, store, 1, bar.tell, 0)
+            work = Reindexer(log, store, 1, bar.tell, 0)
             new = Index(vectors, embedder)
             await work.fill(new)
             compared = await work.compare(new, old)
@@ -51,7 +51,7 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
                 await work.fill(new)
                 mark_ready(beside(folder.vectors, wanted))
     hand_over(beside(folder.vectors, wanted))
-    return _told(compared, options.model, ready=is_ready(folder.vectors, wanted))
+    return _print_comparison(compared, options.model, ready=is_ready(folder.vectors, wanted))
 
 
 def _drop_in_folder(folder: Folder) -> int:
@@ -81,7 +81,7 @@ async def _old(settings: Settings, folder: Folder, stack: AsyncExitStack) -> Ind
     return Index(vectors, embedder)
 
 
-def _told(compared: Compared, model: str, *, ready: bool) -> int:
+def _print_comparison(compared: IndexComparison, model: str, *, ready: bool) -> int:
     sys.stdout.write(compared.text())
     if not ready:
         sys.stderr.write(

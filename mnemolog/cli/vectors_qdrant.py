@@ -14,13 +14,13 @@ from qdrant_client import AsyncQdrantClient
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.model_files import as_indexed
-from mnemolog.projections.qdrant_index.client import Collection, as_made, counting, drop_others, models_in
+from mnemolog.projections.qdrant_index.client import Collection, as_made, drop_others, models_in, resolve_alias
 from mnemolog.projections.qdrant_index.index import EXACT_UP_TO
-from mnemolog.projections.qdrant_index.migration import IndexedModel, Migrated, Migration
+from mnemolog.projections.qdrant_index.migration import IndexedModel, Migration, MigrationResult
 from mnemolog.projections.qdrant_index.recall import recalls
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.runtime.distributed.clients import app_name, cluster, store
-from mnemolog.runtime.distributed.qdrant import connected, describe_collection
+from mnemolog.runtime.distributed.qdrant import create_qdrant_client, describe_collection
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.search.model import load_embedder, load_indexed
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
@@ -36,10 +36,10 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
         message = "MNEMOLOG_QDRANT must name the Qdrant server whose vectors are to be replaced"
         raise BadConfiguration(message)
     async with AsyncExitStack() as stack:
-        client = connected(settings)
+        client = create_qdrant_client(settings)
         stack.push_async_callback(client.close)
         new = await _model(settings, options.model, client)
-        now = await counting(client, new.collection)
+        now = await resolve_alias(client, new.collection)
         if options.drop:
             return await _drop(client, new.collection, now)
         if now == new.collection.name:
@@ -47,11 +47,11 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
             return 0
         used = as_indexed(settings.model, await models_in(client, app_name(settings)))
         old = await _model(settings, used, client)
-        log, views = await stack.enter_async_context(_followed(settings))
+        log, views = await stack.enter_async_context(_open_sources(settings))
         with Bar() as bar:
             known = old if old.collection.name == now else None
             migration = Migration(client, log, views, known, new, settings.partitions, bar.tell)
-            return _shown(await migration.run(accept=options.accept), options.model)
+            return _print_migration(await migration.run(accept=options.accept), options.model)
 
 
 async def _model(settings: Settings, name: str, client: AsyncQdrantClient) -> IndexedModel:
@@ -61,7 +61,7 @@ async def _model(settings: Settings, name: str, client: AsyncQdrantClient) -> In
 
 
 @asynccontextmanager
-async def _followed(settings: Settings) -> AsyncIterator[tuple[KafkaLog, RedisStore]]:
+async def _open_sources(settings: Settings) -> AsyncIterator[tuple[KafkaLog, RedisStore]]:
     log, views = KafkaLog(cluster(settings)), store(settings)
     try:
         await log.start()
@@ -82,7 +82,7 @@ async def _caught_up(log: KafkaLog, views: RedisStore, partitions: range) -> Non
         views.expect(partition, await log.end(partition))
         while True:
             try:
-                await views.reached(partition)
+                await views.read_checkpoint(partition)
                 break
             except Unavailable:
                 if asyncio.get_running_loop().time() > deadline:
@@ -99,7 +99,7 @@ async def _drop(client: AsyncQdrantClient, wanted: Collection, now: str | None) 
     return 0
 
 
-def _shown(done: Migrated, model: str) -> int:
+def _print_migration(done: MigrationResult, model: str) -> int:
     sys.stdout.write(done.compared.text())
     if not done.moved:
         sys.stderr.write(
@@ -116,7 +116,7 @@ def _shown(done: Migrated, model: str) -> int:
 
 async def measure_recall(settings: Settings, options: argparse.Namespace) -> int:
     """Run `mnemolog vectors recall`; return the exit code. Raises Unavailable."""
-    client = connected(settings)
+    client = create_qdrant_client(settings)
     try:
         embedder = load_indexed(settings, await models_in(client, app_name(settings)))
         collection = describe_collection(settings, embedder)

@@ -158,12 +158,12 @@ class Hits(list[Hit]):
 
 def entry(said: Mapping[str, Any]) -> Entry:
     """Return a memory."""
-    return Entry(**_known(said))
+    return Entry(**_parse_entry_fields(said))
 
 
 def hit(said: Mapping[str, Any]) -> Hit:
     """Return a hit."""
-    return Hit(**_known(said), score=said["score"], similarity=said["similarity"])
+    return Hit(**_parse_entry_fields(said), score=said["score"], similarity=said["similarity"])
 
 
 def hits(said: Mapping[str, Any]) -> Hits:
@@ -231,7 +231,7 @@ def nothing(said: object) -> None:
     """Return None: the response has no body."""
 
 
-def _known(said: Mapping[str, Any]) -> Json:
+def _parse_entry_fields(said: Mapping[str, Any]) -> Json:
     fields = {name: said[name] for name in ("id", "text", "user", "agent", "key", "metadata", "version")}
     times = {name: datetime.fromisoformat(said[name]) for name in ("created", "updated", "expires") if said.get(name)}
     newer = {name: said[name] for name in ("retired", "replaced_by", "conversation", "sources") if name in said}

@@ -266,10 +266,10 @@ def add_many(
         return _clean_arguments({"text": "", "user": user, "agent": agent, **memory})
 
     for batch in _split_batches(map(complete, memories), _BATCH, _BATCH_BYTES):
-        yield make_request("memories.add_many", _added, memories=batch)
+        yield make_request("memories.add_many", _parse_added, memories=batch)
 
 
-def _added(said: Json) -> AddedMany:
+def _parse_added(said: Json) -> AddedMany:
     refused = [_refusal(one["status"], one) for one in said["problems"]]
     return AddedMany([models.entry(one) for one in said["items"] if one is not None], refused[0] if refused else None)
 

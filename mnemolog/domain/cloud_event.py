@@ -65,7 +65,7 @@ def read(document: object, *, named: bool = True) -> tuple[CommandEvent, Command
     return event, command
 
 
-def written(
+def encode_event(
     identifier: str,
     kind: str,
     target: Mapping[str, Any],

@@ -22,7 +22,7 @@ from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import SEALED, Fact
 from mnemolog.domain.values.outcomes import Accepted, Landed, Outcome, Reason, Rejected
 from mnemolog.domain.values.records import CommandRecord, FactRecord, OutcomeRecord, Position
-from mnemolog.domain.values.schema import ID_LIMIT, NAME_LIMIT, TENANT_LIMIT, Command, Part, sent
+from mnemolog.domain.values.schema import ID_LIMIT, NAME_LIMIT, TENANT_LIMIT, Command, Part, dump_given
 from mnemolog.domain.values.streams import fact_key
 from mnemolog.domain.values.times import from_text, to_text
 
@@ -52,7 +52,7 @@ def trace_of(text: str) -> str:
 
 def canonical_part(part: Part) -> bytes:
     """Return the bytes that a digest covers."""
-    return canonical_json.canonical(sent(part))
+    return canonical_json.canonical(dump_given(part))
 
 
 # ---- commands --------------------------------------------------------------------------------------------------------
@@ -62,7 +62,7 @@ def encode_command(envelope: Envelope) -> CommandRecord:
     """Encode a command. Raises ValueError for text that UTF-8 cannot represent."""
     command = envelope.command
     headers = command_headers(envelope.id, command.TYPE, envelope.tenant, envelope.actor, envelope.trace)
-    value = command_value(envelope.secret, sent(command.target), [sent(part) for part in command.parts])
+    value = command_value(envelope.secret, dump_given(command.target), [dump_given(part) for part in command.parts])
     return CommandRecord(str(envelope.slot), headers, value)
 
 
@@ -157,7 +157,9 @@ def seal(  # noqa: PLR0913 -- all fields of a fact, by name
     salt = hash_chain.salt(case.secret, key)
     part = None if draft.part is None else canonical_part(case.command.parts[draft.part])
     digest = b"" if part is None else hash_chain.digest(salt, part)
-    value = canonical_json.dumps({"salt": salt.hex(), "digest": digest.hex() or None, "body": sent(draft.payload)})
+    value = canonical_json.dumps(
+        {"salt": salt.hex(), "digest": digest.hex() or None, "body": dump_given(draft.payload)}
+    )
     rules = case.rules.hash
     sealed = (
         draft.payload.TYPE,

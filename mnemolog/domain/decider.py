@@ -58,7 +58,7 @@ def _erase(seen: StateReader, case: DecisionContext, command: EraseRange) -> Dec
     return _ERASERS[command.target.kind](seen, case, command)
 
 
-def _gone(seen: StateReader, case: DecisionContext, command: Erase) -> Decision:
+def _decide_erasure(seen: StateReader, case: DecisionContext, command: Erase) -> Decision:
     kind, identifier = command.target.kind, command.target.id
     if kind == "memory":
         return memory_erasure.purge(seen, case, stream(case.tenant, kind, identifier), alone=command.target.alone)
@@ -98,7 +98,7 @@ _DECIDERS: dict[type[Command], Callable[[StateReader, DecisionContext, Any], Dec
     access.CreateKey: access.create_key,
     access.RevokeKey: access.revoke_key,
     EraseRange: _erase,
-    Erase: _gone,
+    Erase: _decide_erasure,
     owner.EraseOwner: owner.hide,
     person.ErasePerson: person.erase,
     person.HoldPerson: person.hold,
@@ -149,7 +149,7 @@ def decide(
     if rules.unique_ids and opens and _there(seen, case, decision[0]):
         detail = "its secret has made this id before; send it again with 32 random bytes of its own"
         return Rejected(Reason.INVALID, detail)
-    return _sealed(seen, case, decision, source, envelope.trace)
+    return _seal_drafts(seen, case, decision, source, envelope.trace)
 
 
 def _there(seen: StateReader, case: DecisionContext, made: Draft) -> bool:
@@ -175,7 +175,7 @@ def _repeat(seen: StateReader, acceptance: Acceptance, envelope: Envelope) -> Ac
     return Accepted(landed, repeated=True)
 
 
-def _sealed(
+def _seal_drafts(
     seen: StateReader, case: DecisionContext, drafts: Sequence[Draft], source: Position, trace: str
 ) -> Sealed | Rejected:
     heads: dict[str, StreamHead] = {}

@@ -39,7 +39,7 @@ def evolve(seen: StateReader, fact: Fact) -> Delta:
     before = None if found is None or isinstance(found.body, Ended) else found.body
     body = _EVOLVERS[kind](seen, before, fact, delta)
     delta.streams[fact.stream] = Stream(StreamHead(fact.version + 1, fact.chain, fact.time), body)
-    if isinstance(fact.payload, MemoryDeleted | owner.OwnerErased) or _ranged(kind, fact):
+    if isinstance(fact.payload, MemoryDeleted | owner.OwnerErased) or _is_partial_erasure(kind, fact):
         delta.erasing[fact.stream] = not isinstance(body, Ended)
     slot = seen.slot(fact.slot)
     delta.slots[fact.slot] = Slot(fact.ordinal + 1, max(slot.last, fact.time))
@@ -54,6 +54,6 @@ def evolve(seen: StateReader, fact: Fact) -> Delta:
     return delta
 
 
-def _ranged(kind: str, fact: Fact) -> bool:
+def _is_partial_erasure(kind: str, fact: Fact) -> bool:
     """Tell whether a fact erases part of a whole stream, so that further ranges must follow until it has ended."""
     return isinstance(fact.payload, Erased) and kind != "group" and fact.subject == own_id(fact.stream)

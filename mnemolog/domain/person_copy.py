@@ -19,7 +19,7 @@ def changeable(copy: Mapping[str, Any]) -> Collection[str]:
     return [row["id"] for row in chain(memories, copy["spaces"], copy["sessions"])]
 
 
-def completed(copy: Mapping[str, Any], earlier: Earlier) -> dict[str, Any]:
+def add_earlier_versions(copy: Mapping[str, Any], earlier: Earlier) -> dict[str, Any]:
     """Return the copy, with `earlier` in each row that has been changed."""
 
     def row_of(row: Mapping[str, Any], identifier: str, subject: str) -> dict[str, Any]:
@@ -49,11 +49,11 @@ def _lines(copy: Mapping[str, Any]) -> Iterator[str]:
     yield from _by_agent("What agents remember", copy["memories"])
     yield from _by_agent("Messages", copy["messages"])
     if copy["spaces"]:
-        yield from _headed("Memory spaces")
+        yield from _format_heading("Memory spaces")
         yield from (f"- {_day(space)}  {space.get('description', 'without a description')}" for space in copy["spaces"])
         yield ""
     for session in copy["sessions"]:
-        yield from _headed(f"Conversation of {_day(session)}".removesuffix(" of "))
+        yield from _format_heading(f"Conversation of {_day(session)}".removesuffix(" of "))
         if "description" in session:
             yield session["description"]
         for event in session["events"]:
@@ -64,17 +64,17 @@ def _lines(copy: Mapping[str, Any]) -> Iterator[str]:
             )
         yield ""
     if copy.get("searches"):
-        yield from _headed("Searches")
+        yield from _format_heading("Searches")
         yield from (f"- {_day(one, 'first')}  {text}" for one in copy["searches"] for text in one["texts"])
         yield ""
     if copy["credentials"]:
-        yield from _headed("Credentials")
+        yield from _format_heading("Credentials")
         yield from (f"- {one['kind']} {one['id']}, made on {_day(one)}" for one in copy["credentials"])
 
 
 def _by_agent(title: str, rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     for agent, kept in groupby(sorted(rows, key=itemgetter("agent")), key=itemgetter("agent")):
-        yield from _headed(f"{title}: {agent}")
+        yield from _format_heading(f"{title}: {agent}")
         for row in kept:
             said = f"{row['role'].lower()}: " if "role" in row else ""
             state = row.get("retired") or ("withdrawn" if row.get("withdrawn") else None)
@@ -84,7 +84,7 @@ def _by_agent(title: str, rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
         yield ""
 
 
-def _headed(title: str) -> Iterator[str]:
+def _format_heading(title: str) -> Iterator[str]:
     yield title
     yield "-" * len(title)
 

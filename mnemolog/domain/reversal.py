@@ -13,7 +13,7 @@ from typing import NamedTuple
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryRestored, MemoryRetired, MemoryUpdated
 from mnemolog.domain.aggregates.undo import SetStanding, SetText, Standing
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.schema import Json, Payload, nonempty, sent
+from mnemolog.domain.values.schema import Json, Payload, dump_given, nonempty
 
 
 class _Text(NamedTuple):
@@ -69,7 +69,7 @@ def _apply(meant: _Meant, payload: Payload) -> _Meant | None:
         case MemoryAdded():
             return _Meant(_Text(payload.content, payload.metadata, payload.expires, bool(payload.learned)), "current")
         case MemoryUpdated():
-            fields = {name: value for name, value in sent(payload).items() if name in _Text._fields}
+            fields = {name: value for name, value in dump_given(payload).items() if name in _Text._fields}
             return meant._replace(text=meant.text._replace(**fields | {"original": payload.original}))
         case MemoryRetired(why="removed" | "undone" as why, by=None):
             return meant._replace(standing=why)

@@ -40,11 +40,11 @@ _END_OF_DOS = "\x1a"
 
 def text_of(raw: bytes, encoding: str = "") -> str:
     """Return the text of a whole file, its lines ending with a line feed. Raises Malformed."""
-    return "\n".join(checked(line, number) for number, line in enumerate(lines([raw], encoding), 1))
+    return "\n".join(check_line(line, number) for number, line in enumerate(lines([raw], encoding), 1))
 
 
 def lines(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
-    """Yield the lines in the blocks of a file without their ends; what cannot be decoded is for `checked` to refuse.
+    """Yield the lines in the blocks of a file without their ends; what cannot be decoded is for `check_line` to refuse.
 
     `encoding` is what the file's owner says of it. Raises Malformed for what is no text.
     """
@@ -64,11 +64,11 @@ def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
     decoder, held = None, ""
     for block in chain(blocks, [None]):
         if decoder is None and block is not None:
-            found, mark = _encoding(block)
+            found, mark = _detect_encoding(block)
             name = codecs.lookup(encoding or found).name
             if name in _NO_CHARSETS:
                 raise LookupError(name)
-            # What cannot be decoded stays as half of a surrogate pair, which no text has: `checked` finds its place.
+            # What cannot be decoded stays as half of a surrogate pair, which no text has: `check_line` finds its place.
             decoder = codecs.getincrementaldecoder(name)("surrogatepass" if name[:6] in _WIDE else "surrogateescape")
             block = block[mark:] if name == found else block  # noqa: PLW2901 -- the rest of it
         if decoder is None:
@@ -82,7 +82,7 @@ def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
         yield text.removesuffix(held).replace("\r\n", "\n").replace("\r", "\n")
 
 
-def checked(line: str, number: int) -> str:
+def check_line(line: str, number: int) -> str:
     """Return a line that is text. Raises Malformed, which says where it is not."""
     try:
         line.encode()
@@ -125,7 +125,7 @@ def why(error: json.JSONDecodeError, line: int = 1) -> str:
     return f"no valid JSON in line {line + error.lineno - 1}, character {error.colno}: {cause}"
 
 
-def _encoding(begin: bytes) -> tuple[str, int]:
+def _detect_encoding(begin: bytes) -> tuple[str, int]:
     """Return the encoding that a file's first bytes show, and the length of its mark. Raises Malformed."""
     for mark, encoding in _MARKS:
         if begin.startswith(mark):

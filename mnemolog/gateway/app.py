@@ -98,7 +98,7 @@ class _App(Starlette):
         for middleware, args, kwargs in reversed(self.user_middleware):
             app = middleware(app, *args, **kwargs)
 
-        async def handled(scope: Scope, receive: Receive, send: Send) -> None:
+        async def handle_request(scope: Scope, receive: Receive, send: Send) -> None:
             try:
                 await app(scope, receive, send)
             except HTTPException as error:
@@ -108,7 +108,7 @@ class _App(Starlette):
                     raise
                 await render_error(explain_error(error, scope["method"]), scope["path"], {})(scope, receive, send)
 
-        return handled
+        return handle_request
 
 
 def operations() -> tuple[Operation, ...]:
@@ -223,7 +223,7 @@ class _Endpoint:
             principal = await self._enters(gateway, request, operation.entrance)
             if operation.entrance != "open":
                 if gateway.ports.recorder is not None and principal.actor.startswith(_CREDENTIALS):
-                    gateway.ports.recorder.came(principal.tenant, principal.actor)
+                    gateway.ports.recorder.record_use(principal.tenant, principal.actor)
                 gateway.limits.count(principal.tenant, gateway.ports.clock())
                 principal.require_right(*operation.rights)
                 if request.scope["query_string"]:

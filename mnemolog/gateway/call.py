@@ -17,7 +17,7 @@ from mnemolog.domain.ports.audit import Integrity
 from mnemolog.domain.ports.changes import Changes
 from mnemolog.domain.ports.oversight import Oversight
 from mnemolog.domain.ports.queries import Commands, ThingKind
-from mnemolog.domain.ports.usage import Action, UsageRecord, UsageWanted
+from mnemolog.domain.ports.usage import Action, UsageFilter, UsageRecord
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.rules import COMMAND_LIMIT
 from mnemolog.domain.values.schema import Command
@@ -63,7 +63,7 @@ class GatewaySettings:
             raise ValueError(message)
 
 
-ReadUsage = Callable[[UsageWanted, int], Awaitable[tuple[int, Sequence[UsageRecord]]]]
+ReadUsage = Callable[[UsageFilter, int], Awaitable[tuple[int, Sequence[UsageRecord]]]]
 """Returns the number of matching usage records, and the newest of them. Raises Unavailable."""
 GrantKey = Callable[[str, str, str, str], tuple[str, str]]
 """(tenant, actor, key id, public key): returns the next grant of a key, and the time of its end as text."""

@@ -31,7 +31,7 @@ class Watched(Protocol):
         """The traceparent of its span; empty if it has no span."""
         ...
 
-    def answered(self, method: str, route: str, status: int, command: str) -> None:
+    def record_response(self, method: str, route: str, status: int, command: str) -> None:
         """Record the response. `command` is the id of the command that the request sent, if any."""
         ...
 
@@ -39,12 +39,12 @@ class Watched(Protocol):
 class Watcher(Protocol):
     """Records requests."""
 
-    def begun(self, trace: str, *, traced: bool) -> Watched:
+    def start_request(self, trace: str, *, traced: bool) -> Watched:
         """Record the start of a request, with its traceparent if it has one, and whether to trace it."""
         ...
 
 
-class Watching:
+class MonitoringMiddleware:
     """The outermost middleware, so that refused requests are recorded, too."""
 
     def __init__(self, app: ASGIApp, watcher: Watcher) -> None:
@@ -59,13 +59,13 @@ class Watching:
             return
         headers: list[tuple[bytes, bytes]] = scope["headers"]
         quiet = scope["path"].startswith(_QUIET)
-        watched = self._watcher.begun(_header(headers, b"traceparent"), traced=not quiet)
+        watched = self._watcher.start_request(_header(headers, b"traceparent"), traced=not quiet)
         if watched.trace:
             others = [(name, value) for name, value in headers if name != b"traceparent"]
             scope["headers"] = [*others, (b"traceparent", watched.trace.encode())]
         status, command = _BROKEN, ""
 
-        async def sent(message: Message) -> None:
+        async def send_and_record(message: Message) -> None:
             nonlocal status, command
             if message["type"] == "http.response.start":
                 status = message["status"]
@@ -73,9 +73,9 @@ class Watching:
             await send(message)
 
         try:
-            await self._app(scope, receive, sent)
+            await self._app(scope, receive, send_and_record)
         finally:
-            watched.answered(_method(scope["method"]), scope.get(ROUTE, _UNMATCHED), status, command)
+            watched.record_response(_method(scope["method"]), scope.get(ROUTE, _UNMATCHED), status, command)
 
 
 def _header(headers: list[tuple[bytes, bytes]], wanted: bytes) -> str:

@@ -28,7 +28,7 @@ def answer(value: Any, status: int = 200, headers: Mapping[str, str] | None = No
     return Response(canonical_json.dumps(value), status, headers, media_type=JSON)
 
 
-def nothing() -> Response:
+def answer_no_content() -> Response:
     """Return an empty response, 204."""
     return Response(status_code=204)
 

@@ -22,10 +22,10 @@ from typing import Self
 from mnemolog.domain.values.errors import Fenced, FolderInUse, Unavailable
 from mnemolog.domain.values.times import to_text
 from mnemolog.files import FileLock, identify_file
-from mnemolog.runtime.process.clock import EARLIEST, compared, now
-from mnemolog.runtime.process.file_system import networked
+from mnemolog.runtime.process.clock import EARLIEST, check_clock_against_log, now
+from mnemolog.runtime.process.file_system import detect_network_type
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.workers.log.sqlite import SqliteLog, connect, damaged
+from mnemolog.workers.log.sqlite import SqliteLog, connect, corruption_error
 from mnemolog.workers.usage.sqlite import SqliteUsage
 
 _log = logging.getLogger(__name__)
@@ -102,7 +102,7 @@ class Folder:
             message = f"the data folder {self.path} cannot be written ({error}); check its owner and free space"
             raise Unavailable(message) from error
         except sqlite3.DatabaseError as error:
-            raise damaged(self.database, error) from error
+            raise corruption_error(self.database, error) from error
 
     @contextmanager
     def translate_damage(self) -> Iterator[None]:
@@ -112,7 +112,7 @@ class Folder:
         except sqlite3.DatabaseError as error:
             if type(error) is not sqlite3.DatabaseError:  # its subclasses are for locks, full disks and wrong SQL
                 raise
-            raise damaged(self.database, error) from error
+            raise corruption_error(self.database, error) from error
 
     def _check_there(self) -> None:
         """Raise Corrupt if the file is missing or empty, because SQLite would start a new one.
@@ -121,12 +121,12 @@ class Folder:
         """
         there = self.database.exists() and self.database.stat().st_size
         if not there and (self.path / _KEY_FILE).exists():
-            raise damaged(self.database, "the folder has been served before, but the file is gone or empty")
+            raise corruption_error(self.database, "the folder has been served before, but the file is gone or empty")
 
     def _check_place(self) -> None:
         """Refuse to create a log on a network file system. An existing one may be used, with a warning."""
         with self.translate_errors():
-            kind = networked(self.path)
+            kind = detect_network_type(self.path)
         if not kind:
             return
         message = (
@@ -153,7 +153,7 @@ class Folder:
                 return
             size = self.database.stat().st_size
         if size < pages * page:
-            raise damaged(self.database, f"it has been cut short: {size} of {pages * page} bytes")
+            raise corruption_error(self.database, f"it has been cut short: {size} of {pages * page} bytes")
 
     def connection(self) -> sqlite3.Connection:
         """Open a connection that does not flush to disk itself; the log's connection does that."""
@@ -228,7 +228,7 @@ class SequencingLock:
         self.release()
 
 
-def existing(settings: Settings) -> Folder:
+def require_folder(settings: Settings) -> Folder:
     """Return the data folder of the settings. Raises Unavailable if it has no log."""
     if not (settings.data / "mnemolog.db").is_file():
         message = f"there is no mnemolog.db in {settings.data}; name the data folder with --data"
@@ -258,5 +258,5 @@ def check_clock(folder: Folder) -> None:
             " then start again"
         )
         raise Unavailable(message)
-    if odd := compared(at, last):
+    if odd := check_clock_against_log(at, last):
         logging.getLogger(__name__).warning("%s", odd)

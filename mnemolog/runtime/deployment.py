@@ -18,9 +18,9 @@ from mnemolog.runtime.settings.settings import Settings
 def deployment(settings: Settings) -> Deployment:
     """Return the deployment that the settings name."""
     if settings.runtime == "kafka":
-        from mnemolog.runtime.distributed.deployment import Distributed
+        from mnemolog.runtime.distributed.deployment import KafkaDeployment
 
-        return Distributed(settings)
+        return KafkaDeployment(settings)
     from mnemolog.runtime.embedded.deployment import DataFolder
 
     return DataFolder(settings)
@@ -38,7 +38,7 @@ def serve(settings: Settings) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Audited:
+class AuditLog:
     """A log to read, and its number of partitions."""
 
     log: Facts
@@ -46,11 +46,11 @@ class Audited:
 
 
 @asynccontextmanager
-async def audited(settings: Settings) -> AsyncIterator[Audited]:
+async def open_audit_log(settings: Settings) -> AsyncIterator[AuditLog]:
     """Open the log of the settings for reading. Raises Unavailable if there is none."""
     where = deployment(settings)
     async with where.log() as log:
-        yield Audited(log, where.partitions)
+        yield AuditLog(log, where.partitions)
 
 
 def operator(settings: Settings, *, new: bool = False) -> AbstractAsyncContextManager[Operator]:

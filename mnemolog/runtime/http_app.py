@@ -21,7 +21,7 @@ from mnemolog.runtime.embedded.tenants import choose_tenant
 from mnemolog.runtime.http_server import gateway_settings
 from mnemolog.runtime.oidc_keys import issuer
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.retention.usage_log import Asking
+from mnemolog.runtime.retention.usage_log import UsageReader
 from mnemolog.service.services import Services
 
 
@@ -38,7 +38,11 @@ def build_app(  # noqa: PLR0913 -- what only a server has
 ) -> ASGIApp:
     """Return the app with all routes."""
     settings, store = backend.settings, backend.store
-    log, partitions, usage = backend.deployment.log, backend.deployment.partitions, Asking(backend.deployment.usage)
+    log, partitions, usage = (
+        backend.deployment.log,
+        backend.deployment.partitions,
+        UsageReader(backend.deployment.usage),
+    )
     http = gateway_settings(settings, token_key)
     if settings.no_auth and settings.runtime == "embedded":
         http = replace(http, no_auth_tenant=choose_tenant(Folder(settings.data)))

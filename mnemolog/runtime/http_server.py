@@ -144,11 +144,11 @@ def behind_proxies(app: ASGIApp) -> ASGIApp:
     """Let uvicorn read the client's address from proxy headers, but only if there are any, because that takes time."""
     proxied: Any = ProxyHeadersMiddleware(cast("Any", app), os.environ.get("FORWARDED_ALLOW_IPS", _THIS_MACHINE))
 
-    async def asked(scope: Scope, receive: Receive, send: Send) -> None:
+    async def route_request(scope: Scope, receive: Receive, send: Send) -> None:
         speaks = any(name.startswith(_FORWARDED) for name, _ in scope.get("headers", ()))
         await (proxied if speaks else app)(scope, receive, send)
 
-    return asked
+    return route_request
 
 
 class QuietServer(uvicorn.Server):
@@ -238,7 +238,7 @@ def gateway_settings(settings: Settings, token_key: bytes) -> GatewaySettings:
     )
 
 
-def bound(settings: Settings) -> socket.socket:
+def bind_socket(settings: Settings) -> socket.socket:
     """Return a socket bound to the address in the settings. Raises Unavailable if that is impossible."""
     family = socket.AF_INET6 if ":" in settings.host else socket.AF_INET
     listening = socket.socket(family)
@@ -248,7 +248,7 @@ def bound(settings: Settings) -> socket.socket:
         listening.bind((settings.host, settings.port))
     except OSError as error:
         listening.close()
-        raise _refused(settings, error) from error
+        raise _explain_bind_error(settings, error) from error
     return listening
 
 
@@ -260,7 +260,7 @@ def announce(settings: Settings, listening: socket.socket, source: str) -> str:
     try:
         listening.listen(_BACKLOG)
     except OSError as error:
-        raise _refused(settings, error) from error
+        raise _explain_bind_error(settings, error) from error
     host, port = listening.getsockname()[:2]
     address = f"[{host}]" if ":" in host else host
     sys.stdout.write(f"mnemolog serves http://{address}:{port} from {source}\n")
@@ -293,7 +293,7 @@ def told_when_ready(trouble: Callable[[], Mapping[str, str]]) -> Iterator[None]:
         thread.join()
 
 
-def _refused(settings: Settings, error: OSError) -> Unavailable:
+def _explain_bind_error(settings: Settings, error: OSError) -> Unavailable:
     elsewhere = isinstance(error, socket.gaierror) or error.errno == errno.EADDRNOTAVAIL
     remedy = "--host must be an address of this machine" if elsewhere else "choose another --port"
     return Unavailable(f"cannot listen on {settings.host}:{settings.port}: {error.strerror}; {remedy}")

@@ -51,7 +51,7 @@ class IssuerKeys:
     async def key(self, identifier: str | None) -> jwt.PyJWK | None:
         """Return the key with this id, or the only key if a token names none. Raises Unavailable if none is known."""
         if self._known is None or identifier not in self._known or self._older_than(self._lifetime):
-            await self._refreshed()
+            await self._await_refresh()
         if self._known is None or self._older_than(max(self._away, self._lifetime)):
             message = "the issuer's keys could not be fetched, so its tokens cannot be checked; try again shortly"
             raise Unavailable(message)
@@ -60,12 +60,12 @@ class IssuerKeys:
     def _older_than(self, seconds: float) -> bool:
         return time.monotonic() - self._fetched > seconds
 
-    async def _refreshed(self) -> None:
+    async def _await_refresh(self) -> None:
         """Fetch the keys and wait for that, unless the last fetch was too recent."""
-        if fetching := self._begun():
+        if fetching := self._start_fetch():
             await asyncio.shield(fetching)
 
-    def _begun(self) -> asyncio.Task[None] | None:
+    def _start_fetch(self) -> asyncio.Task[None] | None:
         """Start a fetch, or return the one in progress; None if it is too early for another."""
         if self._fetching is not None and not self._fetching.done():
             return self._fetching

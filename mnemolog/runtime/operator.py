@@ -77,7 +77,7 @@ def envelope_of(tenant: str, command: Command) -> Envelope:
     return factory.make_envelope(ctx, factory.make_id(ctx), command)
 
 
-def accepted(outcome: Outcome) -> Accepted:
+def require_accepted(outcome: Outcome) -> Accepted:
     """Return the acceptance. Raises CommandRejected."""
     if isinstance(outcome.result, Rejected):
         raise CommandRejected(outcome.result.detail)

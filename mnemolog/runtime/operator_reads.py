@@ -19,7 +19,7 @@ from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.settings.settings import Settings
 
 
-async def shown(settings: Settings, found: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
+async def record_reads(settings: Settings, found: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
     """Record how many things of each tenant an operator was shown; None means a copy of everything.
 
     A copy is recorded for all tenants that have credentials.

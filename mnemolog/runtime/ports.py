@@ -19,7 +19,7 @@ from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
 
 
-class Heard(NamedTuple):
+class PartitionOutcome(NamedTuple):
     """An outcome and the partition that it was read from."""
 
     partition: int
@@ -82,7 +82,7 @@ class Deployment(Protocol):
         """
         ...
 
-    def outcomes(self, last: int) -> AsyncIterator[Sequence[Heard]]:
+    def outcomes(self, last: int) -> AsyncIterator[Sequence[PartitionOutcome]]:
         """Yield the newest outcomes, then new ones as they come, for ever. Raises Unavailable."""
         ...
 
@@ -94,11 +94,11 @@ class Deployment(Protocol):
         """Return what log, commands and files have of an erasure. `commands` is their number, if that is known."""
         ...
 
-    async def uncleaned(self) -> Sequence[NotPurged]:
+    async def find_unpurged(self) -> Sequence[NotPurged]:
         """Return the places, besides log and views, that may still contain erased data."""
         ...
 
-    async def projected(self) -> tuple[str, Sequence[PartitionProgress]]:
+    async def read_view_status(self) -> tuple[str, Sequence[PartitionProgress]]:
         """Return the live version of the state views, and how far each partition has come. Raises Unavailable."""
         ...
 

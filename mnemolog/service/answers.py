@@ -11,7 +11,7 @@ from mnemolog.projections.recall.query import keep_ends
 from mnemolog.service.context import Context
 from mnemolog.service.conversation_models import Message, MessageId, MessagePage
 from mnemolog.service.conversations import Conversations
-from mnemolog.service.errors import missing
+from mnemolog.service.errors import not_found_error
 from mnemolog.service.memories import Memories
 from mnemolog.service.memory_models import EntryId, SearchRequest
 from mnemolog.service.ownership import normalize_id
@@ -32,7 +32,7 @@ class Answers(UseCases):
         identifier = normalize_id(request.id, noun)
         source = await queries.memory(ctx.tenant, identifier) or await queries.message(ctx.tenant, identifier)
         if source is None or not ctx.principal.sees(source["invoker"]):
-            raise missing(noun)
+            raise not_found_error(noun)
         wanted = Filter(given=identifier, invoker=ctx.principal.user)
         rows, cursor = await read_page(queries.messages, ctx.tenant, wanted, request.limit, request.after)
         self.ports.record_usage(ctx, "list", len(rows), agent=source["agent"], invoker=source["invoker"])

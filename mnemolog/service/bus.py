@@ -19,7 +19,7 @@ from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.rules import COMMAND_LIMIT
 from mnemolog.domain.values.schema import Command
 from mnemolog.service.context import Context
-from mnemolog.service.errors import Failure, ServiceError, invalid, missing, refused
+from mnemolog.service.errors import Failure, ServiceError, invalid, not_found_error, rejection_error
 
 Propose = Callable[[Sequence[Envelope]], Awaitable[Sequence[Outcome]]]
 """Sends commands and returns their outcomes in order, once reads show them. Raises Unavailable."""
@@ -48,7 +48,7 @@ class EnvelopeFactory:
         """Return the envelope of a command. Raises ServiceError if its target cannot exist, or if it is too large."""
         slot = slot_of_command(ctx.tenant, identifier, command)
         if slot is None:
-            raise missing(noun)
+            raise not_found_error(noun)
         trace = trace_of(ctx.traceparent)
         envelope = Envelope(identifier, ctx.tenant, ctx.principal.actor, slot, self._entropy(32), command, trace)
         small = ctx.request_bytes is not None and ctx.request_bytes <= _SURELY_FITS
@@ -72,7 +72,7 @@ class CommandBus(EnvelopeFactory):
         envelope = self.make_envelope(ctx, self.make_id(ctx, part), command, noun)
         (result,) = await self.send_envelopes(ctx, [envelope])
         if isinstance(result, Rejected):
-            raise refused(result)
+            raise rejection_error(result)
         return result
 
     async def send_many(

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from mnemolog.domain.aggregates.access import Right
 from mnemolog.domain.values.records import Position
-from mnemolog.service.errors import Failure, ServiceError, invalid_argument, missing
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument, not_found_error
 
 _RIGHT_MEANS: Mapping[Right, str] = {
     "person": "one person's own memories",
@@ -56,7 +56,7 @@ class Principal:
     def require_access(self, user: str, noun: str) -> None:
         """Raise the error of a missing `noun` unless this principal can see the data of a person."""
         if not self.sees(user):
-            raise missing(noun)
+            raise not_found_error(noun)
 
     def resolve_user(self, user: str | None) -> str | None:
         """Return the person whom a request is about; None means everybody.

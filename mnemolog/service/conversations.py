@@ -23,7 +23,7 @@ from mnemolog.service.conversation_models import (
     MessageQuery,
     NewMessages,
 )
-from mnemolog.service.errors import ServiceError, invalid_argument, missing, refused
+from mnemolog.service.errors import ServiceError, invalid_argument, not_found_error, rejection_error
 from mnemolog.service.models import make_part
 from mnemolog.service.ownership import delete_owned, normalize_id
 from mnemolog.service.paging import (
@@ -90,7 +90,7 @@ class Conversations(UseCases):
             if isinstance(result, Rejected):
                 if result.reason is Reason.NOT_FOUND:
                     return
-                raise refused(result)
+                raise rejection_error(result)
             facts = result.facts
 
     @use_case()
@@ -114,7 +114,7 @@ class Conversations(UseCases):
         """Return a message."""
         row = await self.ports.queries.message(ctx.tenant, normalize_id(identifier, _MESSAGE))
         if row is None or not ctx.principal.sees(row["invoker"]):
-            raise missing(_MESSAGE)
+            raise not_found_error(_MESSAGE)
         self.ports.record_usage(ctx, "read", 1, agent=row["agent"], invoker=row["invoker"])
         return row
 

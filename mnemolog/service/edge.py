@@ -65,7 +65,7 @@ class Edges:
 
     async def read_position(self, slot: int) -> Position:
         """Return how far the views of a slot are."""
-        checkpoint = await self._store.reached(slot % self._partitions)
+        checkpoint = await self._store.read_checkpoint(slot % self._partitions)
         return START if checkpoint is None else checkpoint.position
 
     async def _read_positions(self) -> list[Position]:

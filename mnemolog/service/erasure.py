@@ -22,7 +22,7 @@ from mnemolog.domain.aggregates.person import Extent
 from mnemolog.domain.erasure.owner import EraseOwner
 from mnemolog.domain.erasure.ranges import Erase, ThingTarget
 from mnemolog.domain.ports.queries import Filter
-from mnemolog.domain.ports.usage import Usage, UsageScope, UsageWanted
+from mnemolog.domain.ports.usage import Usage, UsageFilter, UsageScope
 from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.schema import Id, Name
 from mnemolog.domain.values.streams import own_id
@@ -96,7 +96,7 @@ class Erasures(UseCases):
         match request.kind:
             case "owner" | "tenant":
                 rows = Filter(request.agent, request.invoker, retired=None)
-                reads = UsageWanted(tenant, request.agent, request.invoker)
+                reads = UsageFilter(tenant, request.agent, request.invoker)
                 counts["memories"] = await queries.count_memories(tenant, rows)
                 counts["messages"] = await queries.count_messages(tenant, rows)
                 counts["spaces"] = await queries.count_spaces(tenant) if request.kind == "tenant" else 0
@@ -227,10 +227,10 @@ async def _anonymize_usage(tenant: str, held: Sequence[str], usage: Usage) -> in
 
     So whoever may erase a tenant cannot erase the traces of reading it.
     """
-    records = await usage.records(UsageWanted(tenant))
+    records = await usage.records(UsageFilter(tenant))
     named = {one.key for one in records if (any(one.scope) or one.queries) and one.scope.invoker not in held}
     if named:
-        await usage.remove(UsageWanted(tenant))
+        await usage.remove(UsageFilter(tenant))
         await usage.write(
             [replace(one, scope=UsageScope(), queries=()) if one.key in named else one for one in records]
         )

@@ -122,12 +122,12 @@ def invalid_argument(detail: str, *path: str | int, kind: str = "value_error") -
     return invalid(detail, "body", *path, kind=kind)
 
 
-def missing(noun: str) -> ServiceError:
+def not_found_error(noun: str) -> ServiceError:
     """Return the error for an id that does not exist, or that the caller may not see."""
     return ServiceError(Reason.NOT_FOUND, f"there is no {noun} with this id")
 
 
-def refused(rejected: Rejected) -> ServiceError:
+def rejection_error(rejected: Rejected) -> ServiceError:
     """Return the error for a rejected command."""
     return ServiceError(rejected.reason, rejected.detail, existing=rejected.existing)
 

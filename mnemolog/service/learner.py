@@ -19,7 +19,7 @@ from mnemolog.domain.ports.search import Mode, Ranked, Search, SearchQuestion
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted, Landed, Rejected
-from mnemolog.domain.values.schema import nonempty, sent
+from mnemolog.domain.values.schema import dump_given, nonempty
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import to_text
 from mnemolog.extraction.comparing import CANDIDATES, choose_outdated
@@ -28,7 +28,7 @@ from mnemolog.extraction.pieces import Line, split_line
 from mnemolog.extraction.reading import normalize, read_piece
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context
-from mnemolog.service.errors import Failure, ServiceError, refused
+from mnemolog.service.errors import Failure, ServiceError, rejection_error
 from mnemolog.service.learning_models import Dropped, Learned
 from mnemolog.service.memory_models import Entry
 from mnemolog.service.paging import format_cursor
@@ -90,7 +90,7 @@ class Learner:
                 if not isinstance(result, Rejected):
                     await self.budget.update(ctx.tenant)
                     return await self._report(ctx.tenant, work, result.facts if result else (), tokens)
-                refusal = refused(result)  # something has changed meanwhile: take the piece as it is now
+                refusal = rejection_error(result)  # something has changed meanwhile: take the piece as it is now
         raise refusal
 
     async def _take_piece(self, tenant: str, talk: Conversation, wanted: Wanted, after: PageEnd | None) -> _Work:
@@ -164,7 +164,8 @@ class Learner:
             return None
         outcome = nonempty(tokens=meter.tokens, failed=work.failed)
         command = Learn(
-            target=Piece(**sent(talk), messages=ids, model=self.reader.model, **outcome), parts=tuple(work.sentences)
+            target=Piece(**dump_given(talk), messages=ids, model=self.reader.model, **outcome),
+            parts=tuple(work.sentences),
         )
         # No idempotency key: a model says something else each time, and the state refuses a second reading anyway.
         return (await self.bus.send_many(replace(ctx, idempotency_key=None, request_bytes=None), [command]))[0]

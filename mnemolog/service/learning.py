@@ -6,7 +6,7 @@ from mnemolog.domain.aggregates.message import Conversation
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.service.context import Context
 from mnemolog.service.conversation_models import Message
-from mnemolog.service.errors import ServiceError, missing
+from mnemolog.service.errors import ServiceError, not_found_error
 from mnemolog.service.learner import Learner
 from mnemolog.service.learning_models import Learned, LearnRequest, Origin
 from mnemolog.service.memory_models import Entry, EntryId
@@ -44,7 +44,7 @@ class Learning(UseCases):
         queries = self.ports.queries
         row = await queries.memory(ctx.tenant, normalize_id(request.id, _NOUN))
         if row is None or not ctx.principal.sees(row["invoker"]):
-            raise missing(_NOUN)
+            raise not_found_error(_NOUN)
         entry = Entry.from_row(row)
         sources = [await queries.message(ctx.tenant, cited) for cited in entry.sources]
         replaced = await self.ports.provenance.find_predecessors(ctx.tenant, row)

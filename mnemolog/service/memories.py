@@ -22,7 +22,7 @@ from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.domain.values.outcomes import Accepted, Reason
 from mnemolog.domain.values.schema import Json
 from mnemolog.service.context import Context
-from mnemolog.service.errors import Failure, ServiceError, invalid_argument, missing, refused
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument, not_found_error, rejection_error
 from mnemolog.service.memory_models import (
     BatchProblem,
     BatchResult,
@@ -68,7 +68,7 @@ class Memories(UseCases):
                 items.append(Entry.from_row(await self._load(ctx, result.facts[0].subject)))
             else:
                 items.append(None)
-                problems.append({"index": index, **refused(result).to_problem()})
+                problems.append({"index": index, **rejection_error(result).to_problem()})
         return BatchResult(items=items, problems=problems)
 
     @use_case()
@@ -192,7 +192,7 @@ class Memories(UseCases):
     async def _load(self, ctx: Context, identifier: str) -> MemoryRow:
         row = await self.ports.queries.memory(ctx.tenant, identifier)
         if row is None or not ctx.principal.sees(row["invoker"]):
-            raise missing(_NOUN)
+            raise not_found_error(_NOUN)
         return self._mark_expired(row)
 
     def _mark_expired(self, row: MemoryRow) -> MemoryRow:

@@ -9,7 +9,7 @@ from mnemolog.domain.values.ids import parse_id
 from mnemolog.domain.values.outcomes import Rejected
 from mnemolog.domain.values.schema import Command
 from mnemolog.service.context import Context
-from mnemolog.service.errors import missing
+from mnemolog.service.errors import not_found_error
 from mnemolog.service.ports import Ports
 
 
@@ -17,7 +17,7 @@ def normalize_id(identifier: str, noun: str) -> str:
     """Return a valid id in lower case. Otherwise, raise the same error as for an id that does not exist."""
     plain = identifier.lower()  # some programs write UUIDs in upper case
     if parse_id(plain) != plain:
-        raise missing(noun)
+        raise not_found_error(noun)
     return plain
 
 
@@ -25,7 +25,7 @@ async def require_owner(ports: Ports, ctx: Context, kind: ThingKind, identifier:
     """Raise ServiceError if a person's credential is about to change what is not this person's."""
     user = ctx.principal.user
     if user is not None and await ports.queries.user_of(ctx.tenant, kind, identifier) != user:
-        raise missing(kind)
+        raise not_found_error(kind)
 
 
 async def delete_owned(ports: Ports, ctx: Context, kind: ThingKind, identifier: str, command: Command) -> None:
@@ -36,11 +36,11 @@ async def delete_owned(ports: Ports, ctx: Context, kind: ThingKind, identifier: 
         await ports.bus.send(ctx, command, kind)
         return
     if owner is not None or ctx.idempotency_key is None:
-        raise missing(kind)
+        raise not_found_error(kind)
     # Only the log knows whether this is a repeat. If it is none, the answer must be the one for somebody else's thing,
     # so it names neither a command nor another reason.
     attempt = replace(ctx, positions={})
     (result,) = await ports.bus.send_many(attempt, [command])
     if isinstance(result, Rejected):
-        raise missing(kind)
+        raise not_found_error(kind)
     ctx.command_id, ctx.positions = attempt.command_id, attempt.positions

@@ -9,16 +9,16 @@ import asyncio
 from typing import Any, NamedTuple
 
 from mnemolog.domain.aggregates.person import Extent, is_held
-from mnemolog.domain.person_copy import changeable, completed
+from mnemolog.domain.person_copy import add_earlier_versions, changeable
 from mnemolog.domain.ports.people import KnownPerson
-from mnemolog.domain.ports.usage import UsageWanted
+from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import NAME_LIMIT, Json
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.person_records import before_edge
 from mnemolog.service.context import Context
-from mnemolog.service.errors import ServiceError, refused
+from mnemolog.service.errors import ServiceError, rejection_error
 from mnemolog.service.holds import name_holders
 from mnemolog.service.people_models import (
     ErasureCounts,
@@ -50,7 +50,7 @@ class People(UseCases):
         views, after, prefix = self.ports.people.views, request.after or "", request.prefix or ""
         if (user := ctx.principal.user) is not None:
             own = await views.person(ctx.tenant, user)
-            found = [own.counted()] if own.known and user > after and user.startswith(prefix) else []
+            found = [own.summarize()] if own.known and user > after and user.startswith(prefix) else []
         else:
             found = list(await views.people(ctx.tenant, after, request.limit + 1, prefix))
             self.ports.record_usage(ctx, "list", min(request.limit, len(found)))
@@ -79,7 +79,7 @@ class People(UseCases):
             raise _unknown_person(similar)
         self.ports.record_usage(ctx, "read", 1, invoker=user)
         earlier = await self.ports.audits.earlier(ctx.tenant, changeable(copy))
-        return PersonCopy(**completed(copy, earlier), similar=similar, compared=compared)
+        return PersonCopy(**add_earlier_versions(copy, earlier), similar=similar, compared=compared)
 
     @use_case("program")
     async def preview(self, ctx: Context, request: PersonRef) -> PersonPreview:
@@ -148,7 +148,7 @@ class People(UseCases):
         edge = await people.edges.take(self.ports.command_ends)
         extent = Extent(edge=edge, request=command) if command else Extent(edge=edge)
         if await people.holds.find(ctx.tenant, user):
-            raise refused(is_held())
+            raise rejection_error(is_held())
         records = None
         if not await people.edges.wait_briefly(edge):
             records = await people.finder.find_person(ctx.tenant, user, before_edge(extent))
@@ -156,7 +156,7 @@ class People(UseCases):
                 raise _unknown_person((await self._find_similar(ctx, user, _COMPARED))[0])
         begun = await people.begin(ctx, user, extent, records)
         if self.ports.recorder is not None:  # waits for a write of the usage log, which may run on this loop
-            await asyncio.to_thread(self.ports.recorder.forget, UsageWanted(ctx.tenant, invoker=user))
+            await asyncio.to_thread(self.ports.recorder.forget, UsageFilter(ctx.tenant, invoker=user))
         return begun
 
     async def _find_similar(self, ctx: Context, user: str, limit: int | None = None) -> tuple[list[str], bool]:
@@ -168,7 +168,7 @@ class People(UseCases):
     async def _find_searches(self, ctx: Context, user: str) -> list[Json]:
         if not self.ports.search_texts:
             return []
-        wanted = UsageWanted(ctx.tenant, invoker=user)
+        wanted = UsageFilter(ctx.tenant, invoker=user)
         unwritten = self.ports.recorder.find(wanted) if self.ports.recorder else ()
         stored = await self.ports.use_usage_log(lambda usage: usage.records(wanted))
         return [
@@ -185,10 +185,10 @@ def _unknown_person(similar: list[str]) -> ServiceError:
 
 
 def _make_person(person: KnownPerson) -> Person:
-    def dated(row: NamedTuple) -> dict[str, Any]:
+    def format_row(row: NamedTuple) -> dict[str, Any]:
         return {name: to_text(value) if name == "created" else value for name, value in row._asdict().items()}
 
-    fields = {name: [*map(dated, getattr(person, name))] for name in ("agents", "spaces", "credentials")}
-    sessions = [dated(one) | {"said": len(one.said), "sequences": one.said} for one in person.sessions]
-    hold = None if person.hold is None else dated(person.hold)
+    fields = {name: [*map(format_row, getattr(person, name))] for name in ("agents", "spaces", "credentials")}
+    sessions = [format_row(one) | {"said": len(one.said), "sequences": one.said} for one in person.sessions]
+    hold = None if person.hold is None else format_row(person.hold)
     return Person.model_validate({"user": person.user, "hold": hold, "sessions": sessions, **fields})

@@ -24,14 +24,14 @@ from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
-from mnemolog.domain.values.schema import Command, sent
+from mnemolog.domain.values.schema import Command, dump_given
 from mnemolog.domain.values.streams import own_id
 from mnemolog.projections.people import Note, StorePeople
 from mnemolog.projections.person_records import EventRef, RecordFinder, Records, before_edge
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.edge import Edges
-from mnemolog.service.errors import Failure, ServiceError, refused
+from mnemolog.service.errors import Failure, ServiceError, rejection_error
 from mnemolog.service.holds import ACTOR, Holds, name_holders
 
 _Key = TypeVar("_Key")
@@ -60,14 +60,14 @@ class ErasablePeople:
         things = []
         if records is not None:
             found = {"slots": sorted(records.find_slots(ctx.tenant)), "counts": records.count()}
-            extent, things = Extent(**sent(extent) | found), _shorten(records.list_things(ctx.tenant))
+            extent, things = Extent(**dump_given(extent) | found), _shorten(records.list_things(ctx.tenant))
         command = ErasePerson(target=PersonTarget(user=user), parts=(Things(things=things, extent=extent),))
         envelope = self._bus.make_envelope(ctx, extent.request or self._bus.make_id(ctx), command)
         (result,) = await self._bus.send_envelopes(ctx, [envelope])
         if extent.request and (first := await self.finder.find_request(ctx.tenant, extent.request)):
             return first  # another attempt of the same call may have been faster
         if isinstance(result, Rejected):
-            raise refused(result)
+            raise rejection_error(result)
         return own_id(result.facts[0].stream), extent
 
     async def finish(self, ctx: Context, user: str, identifier: str, extent: Extent) -> Progress:
@@ -161,7 +161,7 @@ class ErasablePeople:
             if isinstance(result, Rejected) and result.reason is Reason.HELD:
                 held.append(key)
             elif isinstance(result, Rejected) and result.reason is not Reason.NOT_FOUND:
-                raise refused(result)
+                raise rejection_error(result)
         return held
 
 

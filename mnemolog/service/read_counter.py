@@ -16,7 +16,7 @@ import threading
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, replace
 
-from mnemolog.domain.ports.usage import HOUR, Action, LastUse, UsageRecord, UsageScope, UsageWanted, slot_of_scope
+from mnemolog.domain.ports.usage import HOUR, Action, LastUse, UsageFilter, UsageRecord, UsageScope, slot_of_scope
 from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.times import SECOND
 
@@ -29,7 +29,7 @@ _Of = tuple[str, str, Action, UsageScope]
 
 
 @dataclass(slots=True)
-class _Rolling:
+class _OpenRecord:
     """The current record, which still grows."""
 
     record: UsageRecord
@@ -43,7 +43,7 @@ class _Rolling:
 
 
 class Recorder:
-    """The counts of one gateway. Its methods are thread-safe, and `used` never waits for storage.
+    """The counts of one gateway. Its methods are thread-safe, and `record_read` never waits for storage.
 
     Hold `writing` while you write the records from `take`, so that `forget` cannot run in between.
     """
@@ -64,16 +64,16 @@ class Recorder:
         self._entropy = entropy
         self._queries = queries
         self._most = most
-        self._rolling: dict[_Of, _Rolling] = {}
+        self._rolling: dict[_Of, _OpenRecord] = {}
         self._changed: set[_Of] = set()
-        self._taken: dict[_Of, _Rolling] = {}
+        self._taken: dict[_Of, _OpenRecord] = {}
         self._erased: dict[int, None] = {}
         """Hashes of the people who were erased last, oldest first."""
         self._uses: dict[tuple[str, str], int] = {}
         self._uses_written: dict[tuple[str, str], int] = {}
         self._lock = threading.Lock()
 
-    def used(
+    def record_read(
         self, tenant: str, actor: str, action: Action, scope: UsageScope, found: int, query: str | None = None
     ) -> None:
         """Count a read of `found` things."""
@@ -83,7 +83,7 @@ class Recorder:
         with self._lock:
             rolling = self._rolling.get(which)
             if rolling is None or rolling.record.first // HOUR != at // HOUR:
-                rolling = self._begun(which, at)
+                rolling = self._start_record(which, at)
                 if rolling is None:
                     self.dropped += 1
                     return
@@ -96,13 +96,13 @@ class Recorder:
             self._changed.add(which)
 
     def take(self) -> Sequence[UsageRecord]:
-        """Return the changed records. Call `written` or `unwritten` before the next `take`."""
+        """Return the changed records. Call `mark_written` or `unwritten` before the next `take`."""
         with self._lock:
             self._taken = {which: self._rolling[which] for which in self._changed}
             self._changed = set()
             return [rolling.now() for rolling in self._taken.values()]
 
-    def written(self) -> None:
+    def mark_written(self) -> None:
         """Drop the records that were taken, and all whose hour is over."""
         with self._lock:
             self._taken = {}
@@ -122,7 +122,7 @@ class Recorder:
                     self.dropped += rolling.calls
             self._taken = {}
 
-    def forget(self, wanted: UsageWanted) -> None:
+    def forget(self, wanted: UsageFilter) -> None:
         """Drop records that are about to be deleted, so that they are not written again."""
         with self.writing, self._lock:
             if wanted.invoker is not None and wanted.agent is None:
@@ -145,13 +145,13 @@ class Recorder:
                     self._changed.remove(which)
                     self._changed.add(closed)
 
-    def find(self, wanted: UsageWanted) -> Sequence[UsageRecord]:
+    def find(self, wanted: UsageFilter) -> Sequence[UsageRecord]:
         """Return the matching records that the usage log may not have yet."""
         with self._lock:
             unwritten = (*self._taken.values(), *(self._rolling[which] for which in self._changed))
             return [rolling.now() for rolling in unwritten if wanted.fits(rolling.record)]
 
-    def came(self, tenant: str, actor: str) -> None:
+    def record_use(self, tenant: str, actor: str) -> None:
         """Note that a client or a token is being used, for whatever request."""
         at = self._clock()
         with self._lock:
@@ -172,23 +172,23 @@ class Recorder:
             for who in [who for who, at in self._uses.items() if at < old and self._uses_written.get(who) == at]:
                 del self._uses[who], self._uses_written[who]
 
-    def _begun(self, which: _Of, at: int) -> _Rolling | None:
+    def _start_record(self, which: _Of, at: int) -> _OpenRecord | None:
         """Start a new record, or return None if there is no room."""
         old = self._rolling.get(which)
         if old is not None and which in self._changed:
             # Its hour is over, but it has not been written yet. So it goes on, and counts for the hour of its first
             # read.
             return old
-        if old is None and len(self._rolling) >= self._most and not self._room():
+        if old is None and len(self._rolling) >= self._most and not self._make_room():
             return None
         tenant, actor, action, scope = which
         key = make_id(at, slot_of_scope(tenant, scope), self._entropy(32), 0)
-        rolling = _Rolling(UsageRecord(key, tenant, actor, action, scope, at, at, 0, 0))
+        rolling = _OpenRecord(UsageRecord(key, tenant, actor, action, scope, at, at, 0, 0))
         self._rolling.pop(which, None)
         self._rolling[which] = rolling
         return rolling
 
-    def _room(self) -> bool:
+    def _make_room(self) -> bool:
         """Drop one of the oldest written records. Return whether there was one."""
         for _, which in zip(range(_LOOKS), self._rolling, strict=False):
             if which not in self._changed and which not in self._taken:

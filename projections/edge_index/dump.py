@@ -12,8 +12,8 @@ import qdrant_edge as engine
 from mnemolog.domain.ports.audit import StoredPoint
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Corrupt, Unavailable
-from mnemolog.projections.edge_index.folder import SHARD, held
-from mnemolog.projections.vectors.points import OFFSET, OWNER, PARTITION, TENANT, VERSION, owner, reserved
+from mnemolog.projections.edge_index.folder import SHARD, lock_folder
+from mnemolog.projections.vectors.points import OFFSET, OWNER, PARTITION, TENANT, VERSION, make_checkpoint_id, owner
 
 _PAGE = 500
 
@@ -30,7 +30,7 @@ class EdgeDump:
             message = f"there is no vector index in {folder}"
             raise Unavailable(message)
         with ExitStack() as hold:
-            hold.enter_context(held(folder))
+            hold.enter_context(lock_folder(folder))
             try:
                 self._shard = engine.EdgeShard.load(str(folder / SHARD))
             except BaseException as error:
@@ -46,7 +46,7 @@ class EdgeDump:
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index."""
-        records = self._shard.retrieve([reserved(partition)], [OFFSET], False)  # noqa: FBT003 -- the engine's order
+        records = self._shard.retrieve([make_checkpoint_id(partition)], [OFFSET], False)  # noqa: FBT003 -- the engine's order
         return int(records[0].payload[OFFSET]) if records and records[0].payload else None
 
     async def points(self) -> AsyncIterator[StoredPoint]:

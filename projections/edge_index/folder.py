@@ -73,7 +73,7 @@ class Inventory(NamedTuple):
 
 
 @contextmanager
-def held(folder: Path) -> Iterator[None]:
+def lock_folder(folder: Path) -> Iterator[None]:
     """Lock a folder, which is created if necessary. Raises Unavailable if another process has locked it.
 
     The lock ends with the process, however that ends, and stays with the folder if it is renamed.
@@ -89,7 +89,7 @@ def held(folder: Path) -> Iterator[None]:
         lock.release()
 
 
-def roomy(folder: Path) -> None:
+def require_disk_space(folder: Path) -> None:
     """Raise Unavailable if the disk is nearly full.
 
     The engine writes to sparse files that are mapped into memory: on a full disk, the system would kill the process.
@@ -210,7 +210,7 @@ _ENOUGH = 1_024
 """Writes after which the log must have started another file, even if an earlier release made large ones."""
 
 
-class Soil:
+class DirtyMark:
     """Whether the engine's log in a folder may contain erased vectors."""
 
     def __init__(self, folder: Path) -> None:
@@ -244,11 +244,11 @@ def push_out(
     """
     pad = engine.Point(key, [0.0] * dimension, {**mark, "pad": _PAD})
     for _ in range(_ROUNDS):
-        before = _closed(folder)
+        before = _list_closed_files(folder)
         for _ in range(_ENOUGH):
             with held:
                 shard.update(engine.UpdateOperation.upsert_points([pad]))
-            if _closed(folder) - before:
+            if _list_closed_files(folder) - before:
                 break
         else:
             message = (
@@ -260,6 +260,6 @@ def push_out(
         shard.update(engine.UpdateOperation.delete_points([key]))
 
 
-def _closed(shard: Path) -> set[str]:
+def _list_closed_files(shard: Path) -> set[str]:
     """Return the names of the full files of the log."""
     return {path.name for path in (shard / "wal").glob("closed-*")}

@@ -37,18 +37,18 @@ from mnemolog.projections.edge_index.folder import (
     PARTITIONS,
     POINTS,
     SHARD,
+    DirtyMark,
     Identity,
     Inventory,
-    Soil,
     create,
-    held,
     identity_in,
     load,
+    lock_folder,
     points_in,
     push_out,
-    roomy,
+    require_disk_space,
 )
-from mnemolog.projections.vectors.memory import checked, similarity_of
+from mnemolog.projections.vectors.memory import check_vector, similarity_of
 from mnemolog.projections.vectors.points import (
     OFFSET,
     OWNER,
@@ -57,15 +57,15 @@ from mnemolog.projections.vectors.points import (
     ModelMismatchError,
     cut_through_equals,
     just_below,
+    make_checkpoint_id,
     newest,
     owner,
     payload,
-    ranked,
-    reserved,
+    rank_hits,
 )
 
 
-class Sharing:
+class ReadWriteLock:
     """A lock for many readers or one writer, so that searches run in parallel and see whole batches.
 
     `with sharing:` is for a writer, `with sharing.reading():` for a reader. A waiting writer goes before new readers.
@@ -84,7 +84,7 @@ class Sharing:
         return self._writers > 0
 
     @contextmanager
-    def reading(self) -> Iterator[None]:
+    def lock_for_reading(self) -> Iterator[None]:
         """Lock for reading, together with other readers."""
         with self._changed:
             self._changed.wait_for(lambda: not self._writers)
@@ -142,17 +142,17 @@ class EdgeVectors:
         self._shard = shard
         self._holds = holds
         self._dimension = dimension
-        self._gone = _Gone(clock)
+        self._gone = _RemovedIds(clock)
         self._unflushed = 0
         self._closed = False
         self._hold = ExitStack()
         self._folder: Path | None = None
-        self._soil: Soil | None = None
+        self._soil: DirtyMark | None = None
         self._scrubbed = -_SCRUB_SECONDS
         self._clock = clock
         # Two locks, so that searches go on while a writer looks up old vectors or waits for a flush.
         self._writing = threading.Lock()
-        self._state = Sharing()
+        self._state = ReadWriteLock()
 
     @classmethod
     def open(cls, path: str | Path, *, model: str, dimension: int) -> Self:
@@ -165,8 +165,8 @@ class EdgeVectors:
         """
         folder, wanted = Path(path), Identity(model, dimension)
         with ExitStack() as hold:
-            hold.enter_context(held(folder))
-            roomy(folder)
+            hold.enter_context(lock_folder(folder))
+            require_disk_space(folder)
             known = identity_in(folder)
             if known is not None and known != wanted:
                 message = (
@@ -176,13 +176,13 @@ class EdgeVectors:
                 raise ModelMismatchError(message)
             shard, holds = load(folder, trusted=known is not None) or (create(folder, wanted), Inventory(0, 0))
             made = cls(shard, holds, dimension)
-            made._folder, made._soil, made._hold = folder / SHARD, Soil(folder), hold.pop_all()
+            made._folder, made._soil, made._hold = folder / SHARD, DirtyMark(folder), hold.pop_all()
         return made
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index, or None if there is none."""
-        with self._state.reading():
-            records = self._shard.retrieve([reserved(partition)], [OFFSET], False)  # noqa: FBT003
+        with self._state.lock_for_reading():
+            records = self._shard.retrieve([make_checkpoint_id(partition)], [OFFSET], False)  # noqa: FBT003
         return int(records[0].payload[OFFSET]) if records and records[0].payload else None
 
     async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
@@ -193,7 +193,7 @@ class EdgeVectors:
         latest = newest(points, self._dimension)
         removed = [uuid.UUID(identifier) for identifier in gone]
         if self._folder:
-            roomy(self._folder)
+            require_disk_space(self._folder)
         with self._writing:
             self._gone.add(removed)
             stored = self._versions([*latest, *removed])
@@ -219,7 +219,7 @@ class EdgeVectors:
             blanks = [engine.Point(key, blank, {}) for key in doomed]
             with self._state:
                 try:
-                    self._upsert([*upserts, *blanks, engine.Point(reserved(partition), blank, mark)])
+                    self._upsert([*upserts, *blanks, engine.Point(make_checkpoint_id(partition), blank, mark)])
                     if doomed:
                         self._shard.update(engine.UpdateOperation.delete_points(list(doomed)))
                 except BaseException:
@@ -246,11 +246,11 @@ class EdgeVectors:
         soil, folder = self._soil, self._folder
         if soil is None or folder is None or not soil.there or self._clock() - self._scrubbed < _SCRUB_SECONDS:
             return False
-        roomy(folder)
+        require_disk_space(folder)
         self._scrubbed = self._clock()
         mark = {PARTITION: PARTITIONS, OFFSET: 0, POINTS: 0, BATCH: 0, DOOMED: []}
         with self._writing:
-            push_out(self._shard, folder, self._dimension, reserved(PARTITIONS), mark, self._state)
+            push_out(self._shard, folder, self._dimension, make_checkpoint_id(PARTITIONS), mark, self._state)
             soil.clear()
         return True
 
@@ -275,7 +275,7 @@ class EdgeVectors:
            that are as similar. All cosines below 0 count as equal.
         3. Sort by similarity and id, and cut.
         """
-        query = checked(vector, self._dimension)
+        query = check_vector(vector, self._dimension)
         if top < 1:
             return []
         whose = owner(scope)
@@ -287,7 +287,7 @@ class EdgeVectors:
 
     def _search(self, whose: str, query: NDArray[np.float32], top: int, some: set[str] | None) -> list[VectorHit]:
         mine = _filter(whose, some)
-        with self._state.reading():
+        with self._state.lock_for_reading():
             if self._closed:
                 message = "the vector index was closed during the search; try again shortly"
                 raise Unavailable(message)
@@ -295,7 +295,7 @@ class EdgeVectors:
             if cut_through_equals(hits, top):
                 members = self._shard.count(engine.CountRequest(filter=mine))
                 hits = self._nearest(query, mine, members, just_below(hits[top]))
-        return ranked(hits, top)
+        return rank_hits(hits, top)
 
     def _nearest(
         self, query: NDArray[np.float32], mine: engine.Filter, limit: int, above: float | None = None
@@ -313,15 +313,15 @@ class EdgeVectors:
             for found in self._shard.search(request)
         ]
 
-    async def stored(self, identifiers: Sequence[str]) -> Sequence[str]:
+    async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point."""
-        with self._state.reading():
+        with self._state.lock_for_reading():
             found = self._versions([uuid.UUID(identifier) for identifier in identifiers])
         return [identifier for identifier in identifiers if uuid.UUID(identifier) in found]
 
     async def count(self) -> int:
         """Return the number of points, without checkpoints."""
-        with self._state.reading():
+        with self._state.lock_for_reading():
             return self._holds.points
 
     async def close(self) -> None:
@@ -336,7 +336,7 @@ class EdgeVectors:
                         self._shard.close()
 
 
-class _Gone:
+class _RemovedIds:
     """Recently removed ids, oldest first, limited in age and number."""
 
     def __init__(self, clock: Callable[[], float]) -> None:

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.files import WINDOWS
-from mnemolog.projections.edge_index.folder import Identity, held, identity_in
+from mnemolog.projections.edge_index.folder import Identity, identity_in, lock_folder
 
 _log = logging.getLogger(__name__)
 _READY = "ready"
@@ -84,7 +84,7 @@ def _lock_to_move(*folders: Path) -> Iterator[None]:
     """Keep others out of indexes that are renamed or deleted. Raises Unavailable if one is open."""
     with ExitStack() as locks:
         for folder in folders:
-            locks.enter_context(held(folder))
+            locks.enter_context(lock_folder(folder))
         if WINDOWS:  # it refuses both while any file is open there, our locks included
             locks.close()
         yield

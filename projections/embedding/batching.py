@@ -25,7 +25,7 @@ LONGEST_WINDOW = 1_024
 """Tokens. Attention needs memory by their square: about 200 MiB here, 13 GiB for 8,192."""
 
 
-class Turns:
+class FairLock:
     """A fair lock: whoever waits gets it next, even if the holder asks for it again at once.
 
     The longest waiter holds the gate, so a returning holder has to wait behind it.
@@ -46,7 +46,7 @@ class Turns:
         self._model.release()
 
 
-def packed(
+def pack_batches(
     items: Sequence[Item], tokens: Sequence[int], most: int, most_tokens: int = TURN_TOKENS
 ) -> Iterator[list[Item]]:
     """Yield the items in batches of at most `most` items and about `most_tokens` tokens.
@@ -63,7 +63,7 @@ def packed(
         yield batch
 
 
-def normalised(row: Matrix) -> Matrix:
+def normalise_vector(row: Matrix) -> Matrix:
     """Return a vector scaled to length 1. A vector of zeros has no direction; it becomes the first axis."""
     length = np.linalg.norm(row)
     if length == 0:

@@ -30,11 +30,11 @@ def sentence_graph(weights: Weights) -> ModelProto:
     """Return the graph, for any number and length of texts; the weights have the names that transformers gives them."""
     graph = _Graph(weights)
     mask = graph.node("Cast", "attention_mask", to=TensorProto.INT32)
-    hidden = _embedded(graph)
+    hidden = _add_embeddings(graph)
     layers = sum(name.endswith("attention.self.query.weight") for name in weights)
     for number in range(layers):
         hidden = _layer(graph, f"encoder.layer.{number}", hidden, mask)
-    _pooled(graph, hidden)
+    _add_pooling(graph, hidden)
     return graph.model()
 
 
@@ -81,7 +81,7 @@ class _Graph:
         weight, bias = self.layers(prefix, ["dense"])
         return self.node("Add", self.node("MatMul", hidden, weight), bias)
 
-    def normalised(self, prefix: str, hidden: str) -> str:
+    def add_layer_norm(self, prefix: str, hidden: str) -> str:
         """Add a layer normalisation, and return its output."""
         scale, bias = self.weight(f"{prefix}.LayerNorm.weight"), self.weight(f"{prefix}.LayerNorm.bias")
         return self.node("LayerNormalization", hidden, scale, bias, axis=-1, epsilon=_EPSILON)
@@ -96,14 +96,14 @@ class _Graph:
         return helper.make_model(graph, opset_imports=versions, ir_version=_IR_VERSION, producer_name="mnemolog")
 
 
-def _embedded(graph: _Graph) -> str:
+def _add_embeddings(graph: _Graph) -> str:
     """Add the input of the first layer: the embeddings of each token, of its position, and of the single segment."""
     zero, one, two = graph.number(0), graph.number(1), graph.number(2)
     tokens = graph.node("Slice", graph.node("Shape", "input_ids"), one, two)
     places = graph.node("Slice", graph.weight("embeddings.position_embeddings.weight"), zero, tokens, zero)
     segment = graph.node("Gather", graph.weight("embeddings.token_type_embeddings.weight"), zero)
     words = graph.node("Gather", graph.weight("embeddings.word_embeddings.weight"), "input_ids")
-    return graph.normalised("embeddings", graph.node("Add", words, graph.node("Add", places, segment)))
+    return graph.add_layer_norm("embeddings", graph.node("Add", words, graph.node("Add", places, segment)))
 
 
 def _layer(graph: _Graph, name: str, hidden: str, mask: str) -> str:
@@ -111,12 +111,12 @@ def _layer(graph: _Graph, name: str, hidden: str, mask: str) -> str:
     projections = graph.layers(f"{name}.attention.self", ["query", "key", "value"])
     attended = graph.node("Attention", hidden, *projections, mask, domain=_RUNTIME, num_heads=_HEADS)
     attended = graph.linear(f"{name}.attention.output", attended)
-    hidden = graph.normalised(f"{name}.attention.output", graph.node("Add", attended, hidden))
+    hidden = graph.add_layer_norm(f"{name}.attention.output", graph.node("Add", attended, hidden))
     inner = graph.node("Gelu", graph.linear(f"{name}.intermediate", hidden), domain=_RUNTIME)
-    return graph.normalised(f"{name}.output", graph.node("Add", graph.linear(f"{name}.output", inner), hidden))
+    return graph.add_layer_norm(f"{name}.output", graph.node("Add", graph.linear(f"{name}.output", inner), hidden))
 
 
-def _pooled(graph: _Graph, hidden: str) -> None:
+def _add_pooling(graph: _Graph, hidden: str) -> None:
     """Add the sum over all tokens except padding, scaled to length 1, which has the direction of their mean."""
     mask = graph.node("Unsqueeze", graph.node("Cast", "attention_mask", to=TensorProto.FLOAT), graph.number(1))
     total = graph.node("Squeeze", graph.node("MatMul", mask, hidden), graph.number(1))

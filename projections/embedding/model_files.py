@@ -165,7 +165,7 @@ def _list_candidates(model: BuiltinModel) -> Iterator[Path]:
     if model is ENGLISH:
         with suppress(ModuleNotFoundError):
             yield Path(import_module(_PACKAGE).get_model_path())  # importing it does not load torch
-    yield from model_hub.cached(model)
+    yield from model_hub.find_cached_folders(model)
 
 
 def _check_digests(model: BuiltinModel, folder: Path) -> None:

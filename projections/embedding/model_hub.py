@@ -58,7 +58,7 @@ MULTILINGUAL = BuiltinModel(
 )
 
 
-def cached(model: BuiltinModel) -> Iterator[Path]:
+def find_cached_folders(model: BuiltinModel) -> Iterator[Path]:
     """Yield the folders of this machine's cache that may have the model, without using the network."""
     for revision in model.revisions:
         try:

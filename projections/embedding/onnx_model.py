@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any, Self, cast
 
 import numpy as np
 
-from mnemolog.projections.embedding.batching import LONGEST_WINDOW, LOT, cores, normalised, packed
+from mnemolog.projections.embedding.batching import LONGEST_WINDOW, LOT, cores, normalise_vector, pack_batches
 from mnemolog.projections.embedding.encoding import Encoding, Steps, Tokens, run_steps
 
 if TYPE_CHECKING:
@@ -172,7 +172,7 @@ class OnnxEmbedder:
         end = 0
         for text, encoding in zip(distinct, tokens, strict=True):
             start, end = end, end + 1 + len(encoding.overflowing)
-            vector = rows[start] if end == start + 1 else normalised(rows[start:end].mean(axis=0))
+            vector = rows[start] if end == start + 1 else normalise_vector(rows[start:end].mean(axis=0))
             own = self._collect_tokens(text, windows[start:end], states[start:end]) if with_tokens else None
             encodings[text] = Encoding(cast("Sequence[float]", vector), own)
         return [encodings[text] for text in texts]
@@ -207,7 +207,7 @@ class OnnxEmbedder:
         rows = np.empty((len(windows), self._export.dimension), dtype=np.float32)
         states: dict[int, Matrix] = {}
         most, most_tokens = self._even(len(windows), sum(lengths), lot)
-        lots = deque(packed(order, [lengths[index] for index in order], most, most_tokens))
+        lots = deque(pack_batches(order, [lengths[index] for index in order], most, most_tokens))
 
         def work() -> bool:
             """Process a lot, the longest first, so that the threads finish at about the same time."""
@@ -215,7 +215,7 @@ class OnnxEmbedder:
                 picked = lots.pop()
             except IndexError:
                 return False
-            rows[picked], *others = session.run(None, self._padded([windows[index] for index in picked]))
+            rows[picked], *others = session.run(None, self._pad_inputs([windows[index] for index in picked]))
             if with_tokens:
                 states.update(zip(picked, others[0], strict=True))
             return True
@@ -244,7 +244,7 @@ class OnnxEmbedder:
             lots = -(-lots // self._threads) * self._threads
         return -(-windows // lots), lot * 5 // 4  # some are longer than the mean
 
-    def _padded(self, windows: Sequence[Any]) -> Mapping[str, NDArray[np.int64]]:
+    def _pad_inputs(self, windows: Sequence[Any]) -> Mapping[str, NDArray[np.int64]]:
         """Return the model's inputs: one row for each window, padded to the longest."""
         longest = max(len(window) for window in windows)
         fields = {

@@ -23,7 +23,7 @@ _LONG = 1_000
 """Queries with more characters than this are embedded alone."""
 
 
-class _Waiting(NamedTuple):
+class _PendingQuery(NamedTuple):
     text: str
     encoding: asyncio.Future[Encoding]
 
@@ -34,7 +34,7 @@ class QueryBatcher:
     def __init__(self, embedder: Embedder) -> None:
         """`embedder` is called on threads of its own."""
         self._embedder = embedder
-        self._waiting: deque[_Waiting] = deque()
+        self._waiting: deque[_PendingQuery] = deque()
         self._busy = 0
         self._working: set[asyncio.Task[None]] = set()
         # Own threads, so that queries waiting for the model do not block other reads.
@@ -42,7 +42,7 @@ class QueryBatcher:
 
     async def encode(self, text: str) -> Encoding:
         """Return the encoding of a query. Raises what the model raises."""
-        mine = _Waiting(embedded_part(text), asyncio.get_running_loop().create_future())
+        mine = _PendingQuery(embedded_part(text), asyncio.get_running_loop().create_future())
         self._waiting.append(mine)
         if self._busy < _AT_ONCE:
             self._busy += 1
@@ -59,7 +59,7 @@ class QueryBatcher:
         finally:
             self._busy -= 1  # no await since the queue was found empty
 
-    async def _batch(self, taken: Sequence[_Waiting]) -> None:
+    async def _batch(self, taken: Sequence[_PendingQuery]) -> None:
         """Embed a batch. If that fails, try its queries one by one."""
         texts = [one.text for one in taken]
         try:
@@ -74,9 +74,9 @@ class QueryBatcher:
             for one, encoding in zip(taken, encodings, strict=True):
                 _settle(one, encoding)
 
-    def _next(self) -> list[_Waiting]:
+    def _next(self) -> list[_PendingQuery]:
         """Return the next batch: the longest waiting queries. A long query is alone; abandoned ones are dropped."""
-        taken: list[_Waiting] = []
+        taken: list[_PendingQuery] = []
         while self._waiting and len(taken) < _MOST:
             first = self._waiting[0]
             if first.encoding.done():  # the caller was cancelled
@@ -90,7 +90,7 @@ class QueryBatcher:
         return taken
 
 
-def _settle(one: _Waiting, result: Encoding | Exception) -> None:
+def _settle(one: _PendingQuery, result: Encoding | Exception) -> None:
     """Pass the result to the caller, unless it was cancelled."""
     if one.encoding.done():
         return

@@ -79,13 +79,13 @@ def write(model: str, folder: Path) -> None:
     (folder / TOKENIZER).write_text(tokenizer.backend_tokenizer.to_str(), "utf-8")
     (folder / MANIFEST).write_text(said.text(), "utf-8")
     try:
-        _traced(folder, loaded, inputs, texts, expected, dynamo=False)
+        _export_graph(folder, loaded, inputs, texts, expected, dynamo=False)
     except UnexportableError as error:
         _log.info("%s: %s; trying torch's other exporter", model, error)
-        _traced(folder, loaded, inputs, texts, expected, dynamo=True)
+        _export_graph(folder, loaded, inputs, texts, expected, dynamo=True)
 
 
-def _traced(
+def _export_graph(
     folder: Path, loaded: Any, inputs: Sequence[str], texts: Sequence[str], expected: Any, *, dynamo: bool
 ) -> None:
     """Write the graph with one of torch's two exporters, and verify it. Raises UnexportableError.
@@ -142,7 +142,7 @@ def _trace(loaded: Any, inputs: Sequence[str], file: Path, *, dynamo: bool) -> N
 
         def forward(self, *values: Any) -> Any:
             """Return the normalised vectors."""
-            found = self.loaded(dict(zip(inputs, values, strict=True)))["sentence_embedding"]
+            found = self.load_streams(dict(zip(inputs, values, strict=True)))["sentence_embedding"]
             if self.loaded.truncate_dim is not None:
                 found = found[..., : self.loaded.truncate_dim]
             return torch.nn.functional.normalize(found, p=2, dim=1)

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import numpy as np
 
-from mnemolog.projections.embedding.batching import LONGEST_WINDOW, Turns, normalised, packed
+from mnemolog.projections.embedding.batching import LONGEST_WINDOW, FairLock, normalise_vector, pack_batches
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, ForeignCodeError, folder_of, revision_of, split
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ class SentenceTransformerEmbedder:
         if self._window is not None and not self._model.tokenizer.is_fast:
             message = f"{model} has no fast tokenizer, so long texts cannot be split into windows of tokens"
             raise ValueError(message)
-        self._turns = Turns()
+        self._turns = FairLock()
 
     def _commit(self) -> str:
         """Return the commit of the hub that was loaded."""
@@ -122,12 +122,12 @@ class SentenceTransformerEmbedder:
             windows = self._windows(distinct)
         vectors: dict[str, Matrix] = {}
         short = sorted((text for text in distinct if text not in windows), key=len)
-        for picked in packed(short, [len(text) // _CHARACTERS_A_TOKEN for text in short], self._batch):
+        for picked in pack_batches(short, [len(text) // _CHARACTERS_A_TOKEN for text in short], self._batch):
             with self._turns:
                 vectors.update(zip(picked, self._encode(picked), strict=True))
         rows = iter(self._forward([window for parts in windows.values() for window in parts]))
         for text, parts in windows.items():
-            vectors[text] = normalised(np.mean([next(rows) for _ in parts], axis=0))
+            vectors[text] = normalise_vector(np.mean([next(rows) for _ in parts], axis=0))
         return cast("Sequence[Sequence[float]]", [vectors[text] for text in texts])
 
     def _encode(self, texts: list[str]) -> Matrix:
@@ -160,7 +160,7 @@ class SentenceTransformerEmbedder:
         lengths = [len(window["input_ids"]) for window in windows]
         order = sorted(range(len(windows)), key=lengths.__getitem__)
         rows = np.empty((len(windows), self._dimension), dtype=np.float32)
-        for picked in packed(order, [lengths[index] for index in order], self._batch):
+        for picked in pack_batches(order, [lengths[index] for index in order], self._batch):
             with self._turns, torch.inference_mode():
                 padded = self._model.tokenizer.pad([windows[index] for index in picked], return_tensors="pt")
                 features = {field: values.to(self._model.device) for field, values in padded.items()}
@@ -190,7 +190,7 @@ class HashingEmbedder:
             code = zlib.crc32(feature.encode("utf-8", "surrogatepass"))
             # One bit is the sign, so that unrelated texts are orthogonal on average.
             row[(code >> 1) % self.dimension] += 1.0 if code & 1 else -1.0
-        return normalised(row)
+        return normalise_vector(row)
 
 
 def _features(text: str) -> Iterator[str]:

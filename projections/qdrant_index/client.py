@@ -31,7 +31,7 @@ _VACUUM = models.OptimizersConfigDiff(deleted_threshold=0.01, vacuum_min_vector_
 """Rewrite a segment once a hundredth of it is deleted; Qdrant's default is a fifth."""
 
 
-class Missing(Unavailable):
+class CollectionMissing(Unavailable):
     """The collection does not exist."""
 
 
@@ -66,14 +66,14 @@ def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: A
 
 
 @contextmanager
-def answered() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
     """Turn errors of a request into Unavailable or Missing."""
     try:
         yield
     except UnexpectedResponse as error:
         said = error.content.decode("utf-8", "replace")[:300]
         if error.status_code == HTTPStatus.NOT_FOUND:
-            raise Missing(_missing(said)) from error
+            raise CollectionMissing(_describe_missing(said)) from error
         if error.status_code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
             message = f"Qdrant refuses this key; MNEMOLOG_QDRANT_KEY must be a key with the right to write: {said}"
             raise Unavailable(message) from error
@@ -88,14 +88,14 @@ def answered() -> Iterator[None]:
     except ValueError as error:  # how the client's local mode reports a missing collection
         if "not found" not in str(error):
             raise
-        raise Missing(_missing(str(error))) from error
+        raise CollectionMissing(_describe_missing(str(error))) from error
 
 
-def _missing(said: str) -> str:
+def _describe_missing(said: str) -> str:
     return f"Qdrant has no collection for this embedding model; a vectors worker creates and fills it: {said}"
 
 
-def completed(result: models.UpdateResult) -> None:
+def require_completed(result: models.UpdateResult) -> None:
     """Raise Unavailable unless a write is completed."""
     if result.status != models.UpdateStatus.COMPLETED:
         message = f"Qdrant did not finish a write in time ({result.status}); it will be sent again"
@@ -107,9 +107,9 @@ async def ensure(client: AsyncQdrantClient, wanted: Collection) -> None:
 
     Raises ModelMismatchError if the collection in use belongs to another model, and there is no migration to this one.
     """
-    with answered():
+    with translate_errors():
         _new_enough((await client.info()).version)
-        named = await counting(client, wanted)
+        named = await resolve_alias(client, wanted)
         if named not in {None, wanted.name} and not await client.collection_exists(wanted.name):
             message = (
                 f"Qdrant's {wanted.alias} points to {named}, which has another embedding model than {wanted.model}: "
@@ -118,13 +118,13 @@ async def ensure(client: AsyncQdrantClient, wanted: Collection) -> None:
             raise ModelMismatchError(message)
         await _create(client, wanted)
         if named is None:
-            await client.update_collection_aliases([_naming(wanted)])
+            await client.update_collection_aliases([_make_alias_operation(wanted)])
 
 
 async def collections(client: AsyncQdrantClient, app: str) -> list[Collection]:
     """Return all collections of a deployment: the one in use, and those left by migrations."""
     found = []
-    with answered():
+    with translate_errors():
         for one in (await client.get_collections()).collections:
             if one.name.startswith(f"{app}-"):
                 said = (await client.get_collection(one.name)).config.metadata or {}
@@ -146,24 +146,24 @@ async def as_made(client: AsyncQdrantClient, wanted: Collection) -> Collection:
 
 async def prepare(client: AsyncQdrantClient, wanted: Collection) -> None:
     """Create the collection beside the one in use."""
-    with answered():
+    with translate_errors():
         _new_enough((await client.info()).version)
         await _create(client, wanted)
 
 
-async def counting(client: AsyncQdrantClient, wanted: Collection) -> str | None:
+async def resolve_alias(client: AsyncQdrantClient, wanted: Collection) -> str | None:
     """Return the name of the collection that the alias points to, or None."""
-    with answered():
+    with translate_errors():
         aliases = (await client.get_aliases()).aliases
     return {alias.alias_name: alias.collection_name for alias in aliases}.get(wanted.alias)
 
 
 async def models_in(client: AsyncQdrantClient, app: str) -> Sequence[str]:
     """Return the model of the deployment's collection in use, if there is one. Raises Unavailable."""
-    named = await counting(client, Collection(app, "", 0))
+    named = await resolve_alias(client, Collection(app, "", 0))
     if named is None:
         return ()
-    with answered():
+    with translate_errors():
         said = (await client.get_collection(named)).config.metadata or {}
     return (str(said.get("model")),)
 
@@ -171,20 +171,22 @@ async def models_in(client: AsyncQdrantClient, app: str) -> Sequence[str]:
 async def count_from_now(client: AsyncQdrantClient, wanted: Collection) -> None:
     """Point the alias to this collection, in one step."""
     delete = models.DeleteAlias(alias_name=wanted.alias)
-    with answered():
-        await client.update_collection_aliases([models.DeleteAliasOperation(delete_alias=delete), _naming(wanted)])
+    with translate_errors():
+        await client.update_collection_aliases(
+            [models.DeleteAliasOperation(delete_alias=delete), _make_alias_operation(wanted)]
+        )
 
 
 async def drop_others(client: AsyncQdrantClient, wanted: Collection) -> list[str]:
     """Delete all collections of a deployment except one; return their names."""
     others = [one.name for one in await collections(client, wanted.app) if one != wanted]
-    with answered():
+    with translate_errors():
         for name in others:
             await client.delete_collection(name)
     return others
 
 
-def _naming(wanted: Collection) -> models.CreateAliasOperation:
+def _make_alias_operation(wanted: Collection) -> models.CreateAliasOperation:
     return models.CreateAliasOperation(
         create_alias=models.CreateAlias(collection_name=wanted.name, alias_name=wanted.alias)
     )
@@ -211,7 +213,7 @@ async def _create(client: AsyncQdrantClient, wanted: Collection) -> None:
         (OWNER, models.KeywordIndexParams(type=keyword)),
         (GONE, models.IntegerIndexParams(type=whole, range=True, lookup=False)),
     ):
-        completed(await client.create_payload_index(wanted.name, name, schema, wait=True))
+        require_completed(await client.create_payload_index(wanted.name, name, schema, wait=True))
 
 
 def _new_enough(version: str) -> None:

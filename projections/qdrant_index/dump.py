@@ -9,8 +9,8 @@ from qdrant_client import AsyncQdrantClient
 
 from mnemolog.domain.ports.audit import StoredPoint
 from mnemolog.domain.ports.storage import Scope
-from mnemolog.projections.qdrant_index.client import GONE, Collection, answered, collections
-from mnemolog.projections.vectors.points import OFFSET, OWNER, PARTITION, TENANT, VERSION, owner, reserved
+from mnemolog.projections.qdrant_index.client import GONE, Collection, collections, translate_errors
+from mnemolog.projections.vectors.points import OFFSET, OWNER, PARTITION, TENANT, VERSION, make_checkpoint_id, owner
 
 _PAGE = 500
 
@@ -30,8 +30,8 @@ class QdrantDump:
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index."""
-        with answered():
-            records = await self._client.retrieve(self._name, [str(reserved(partition))], [OFFSET])
+        with translate_errors():
+            records = await self._client.retrieve(self._name, [str(make_checkpoint_id(partition))], [OFFSET])
         return int(records[0].payload[OFFSET]) if records and records[0].payload else None
 
     async def points(self) -> AsyncIterator[StoredPoint]:
@@ -43,7 +43,7 @@ class QdrantDump:
     async def _points(self, name: str) -> AsyncIterator[StoredPoint]:
         following = None
         while True:
-            with answered():
+            with translate_errors():
                 records, following = await self._client.scroll(
                     name, limit=_PAGE, offset=following, with_payload=True, with_vectors=True
                 )
@@ -62,7 +62,7 @@ class QdrantDump:
         count = 0
         for name in await self._list_collections():
             for start in range(0, len(identifiers), _PAGE):
-                with answered():
+                with translate_errors():
                     records = await self._client.retrieve(name, identifiers[start : start + _PAGE], [GONE])
                 count += sum(GONE not in (record.payload or {}) for record in records)
         return count

@@ -24,8 +24,16 @@ from itertools import groupby
 from qdrant_client import AsyncQdrantClient, models
 
 from mnemolog.domain.ports.storage import Point, Scope, VectorHit
-from mnemolog.projections.qdrant_index.client import GONE, Collection, Missing, answered, as_made, completed, ensure
-from mnemolog.projections.vectors.memory import checked, similarity_of
+from mnemolog.projections.qdrant_index.client import (
+    GONE,
+    Collection,
+    CollectionMissing,
+    as_made,
+    ensure,
+    require_completed,
+    translate_errors,
+)
+from mnemolog.projections.vectors.memory import check_vector, similarity_of
 from mnemolog.projections.vectors.points import (
     OFFSET,
     OWNER,
@@ -34,11 +42,11 @@ from mnemolog.projections.vectors.points import (
     VERSION,
     cut_through_equals,
     just_below,
+    make_checkpoint_id,
     newest,
     owner,
     payload,
-    ranked,
-    reserved,
+    rank_hits,
 )
 
 _GONE_SECONDS = 3_600
@@ -80,9 +88,11 @@ class QdrantVectors:
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index; None without a checkpoint or collection. Raises Unavailable."""
         try:
-            with answered():
-                records = await self._client.retrieve(self._collection.name, [str(reserved(partition))], [OFFSET])
-        except Missing:
+            with translate_errors():
+                records = await self._client.retrieve(
+                    self._collection.name, [str(make_checkpoint_id(partition))], [OFFSET]
+                )
+        except CollectionMissing:
             self._ensured = False
             known, self._collection = self._collection, await as_made(self._client, self._collection)
             if self._collection != known:
@@ -114,7 +124,7 @@ class QdrantVectors:
                 await self._write(writes)
             await self._write([self._mark(partition, checkpoint)])
             await self._sweep()
-        except Missing:
+        except CollectionMissing:
             self._ensured = False
             raise
         self._seen[partition] = checkpoint
@@ -123,25 +133,25 @@ class QdrantVectors:
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
     ) -> Sequence[VectorHit]:
         """Return the `top` nearest points of the scope, or of those with ids in `among`. Raises Unavailable."""
-        query = checked(vector, self._collection.dimension).tolist()
+        query = check_vector(vector, self._collection.dimension).tolist()
         if top < 1:
             return []
         mine = _filter(scope, among)
-        if among is None and await self._crowded(scope):
-            return ranked(await self._nearest(query, mine, top, exact=False), top)
+        if among is None and await self._is_crowded(scope):
+            return rank_hits(await self._nearest(query, mine, top, exact=False), top)
         hits = await self._nearest(query, mine, top + 1)
         if cut_through_equals(hits, top):
-            with answered():
+            with translate_errors():
                 members = (await self._client.count(self._collection.name, count_filter=mine, exact=True)).count
             hits = await self._nearest(query, mine, members, just_below(hits[top]))
-        return ranked(hits, top)
+        return rank_hits(hits, top)
 
-    async def stored(self, identifiers: Sequence[str]) -> Sequence[str]:
+    async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point, not only the marker of a removed one. Raises Unavailable."""
         try:
-            with answered():
+            with translate_errors():
                 records = await self._client.retrieve(self._collection.name, list(identifiers), [OWNER])
-        except Missing:
+        except CollectionMissing:
             return []
         found = {str(record.id) for record in records if OWNER in (record.payload or {})}
         return [identifier for identifier in identifiers if identifier in found]
@@ -150,11 +160,11 @@ class QdrantVectors:
         """Return the number of points, without markers and checkpoints. Raises Unavailable."""
         empty = models.IsEmptyCondition(is_empty=models.PayloadField(key=OWNER))
         try:
-            with answered():
+            with translate_errors():
                 counted = await self._client.count(
                     self._collection.name, count_filter=models.Filter(must_not=[empty]), exact=True
                 )
-        except Missing:
+        except CollectionMissing:
             return 0
         return counted.count
 
@@ -162,7 +172,7 @@ class QdrantVectors:
         """Close the client. Calling it again does nothing."""
         await self._client.close()
 
-    async def _crowded(self, scope: Scope) -> bool:
+    async def _is_crowded(self, scope: Scope) -> bool:
         """Return whether a scope is too large for an exact search. Its size is cached for a minute.
 
         The filter uses only the owner, whose digest includes the tenant: Qdrant estimates two conditions as if they
@@ -176,9 +186,9 @@ class QdrantVectors:
             mine = models.FieldCondition(key=OWNER, match=models.MatchValue(value=owner(scope)))
             whose = models.Filter(must=[mine])
             try:
-                with answered():
+                with translate_errors():
                     counted = await self._client.count(self._collection.name, count_filter=whose, exact=False)
-            except Missing:
+            except CollectionMissing:
                 return False
             if len(self._counted) >= _SCOPES:
                 self._counted.clear()
@@ -189,7 +199,7 @@ class QdrantVectors:
         self, query: list[float], mine: models.Filter, limit: int, above: float | None = None, *, exact: bool = True
     ) -> list[VectorHit]:
         try:
-            with answered():
+            with translate_errors():
                 found = await self._client.query_points(
                     self._collection.name,
                     query=query,
@@ -199,7 +209,7 @@ class QdrantVectors:
                     with_payload=[VERSION],
                     score_threshold=above,
                 )
-        except Missing:
+        except CollectionMissing:
             return []  # like an empty collection; the caller notices by its checkpoint
         return [
             VectorHit(str(uuid.UUID(str(point.id))), int((point.payload or {})[VERSION]), similarity_of(point.score))
@@ -207,10 +217,10 @@ class QdrantVectors:
         ]
 
     async def _write(self, writes: list[models.UpsertOperation]) -> None:
-        with answered():
+        with translate_errors():
             results = await self._client.batch_update_points(self._collection.name, writes, wait=True, ordering=_STRONG)
         for result in results:
-            completed(result)
+            require_completed(result)
 
     def _removal(self, gone: Sequence[str]) -> models.UpsertOperation:
         """Return the write that replaces removed points by markers, whether they exist or not."""
@@ -226,7 +236,7 @@ class QdrantVectors:
         The first checkpoint is inserted, every later one only updated.
         """
         said = {PARTITION: partition, OFFSET: checkpoint}
-        point = models.PointStruct(id=str(reserved(partition)), vector=self._blank(), payload=said)
+        point = models.PointStruct(id=str(make_checkpoint_id(partition)), vector=self._blank(), payload=said)
         seen = self._seen[partition]
         if seen is None:
             return models.UpsertOperation(
@@ -245,8 +255,8 @@ class QdrantVectors:
         if now - self._swept < _SWEEP_SECONDS:
             return
         old = models.FieldCondition(key=GONE, range=models.Range(lt=now - _GONE_SECONDS))
-        with answered():
-            completed(
+        with translate_errors():
+            require_completed(
                 await self._client.delete(
                     self._collection.name, models.FilterSelector(filter=models.Filter(must=[old])), wait=True
                 )

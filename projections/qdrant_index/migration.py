@@ -17,9 +17,9 @@ from qdrant_client import AsyncQdrantClient
 
 from mnemolog.domain.ports.audit import OnProgress, silent
 from mnemolog.domain.ports.storage import Embedder, Log, Store
-from mnemolog.projections.qdrant_index.client import Collection, count_from_now, counting, prepare
+from mnemolog.projections.qdrant_index.client import Collection, count_from_now, prepare, resolve_alias
 from mnemolog.projections.qdrant_index.index import QdrantVectors
-from mnemolog.projections.vectors.reindexing import Compared, Index, Reindexing
+from mnemolog.projections.vectors.reindexing import Index, IndexComparison, Reindexer
 
 
 class IndexedModel(NamedTuple):
@@ -30,10 +30,10 @@ class IndexedModel(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Migrated:
+class MigrationResult:
     """The result of a migration: how the two indexes compare, and whether the new one is in use now."""
 
-    compared: Compared
+    compared: IndexComparison
     moved: bool
 
 
@@ -54,11 +54,11 @@ class Migration:
     ) -> None:
         """`told` is called with the progress; `seed` selects the samples."""
         self._client = client
-        self._reindexing = Reindexing(log, store, partitions, told, seed)
+        self._reindexing = Reindexer(log, store, partitions, told, seed)
         self._old = old
         self._new = new
 
-    async def run(self, *, accept: bool = False) -> Migrated:
+    async def run(self, *, accept: bool = False) -> MigrationResult:
         """Fill, compare, catch up, and switch the alias.
 
         Raises Unavailable; run it again, and it continues where it stopped.
@@ -69,9 +69,9 @@ class Migration:
         await self._reindexing.fill(new)
         compared = await self._reindexing.compare(new, old)
         if not compared.good and not accept:
-            return Migrated(compared, moved=False)
+            return MigrationResult(compared, moved=False)
         await self._reindexing.fill(new)
-        former = await counting(self._client, self._new.collection)
+        former = await resolve_alias(self._client, self._new.collection)
         if former not in {None, self._new.collection.name}:
             await count_from_now(self._client, self._new.collection)
-        return Migrated(compared, moved=True)
+        return MigrationResult(compared, moved=True)

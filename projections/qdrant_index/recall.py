@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import numpy as np
 from qdrant_client import AsyncQdrantClient, models
 
-from mnemolog.projections.qdrant_index.client import Collection, answered
+from mnemolog.projections.qdrant_index.client import Collection, translate_errors
 from mnemolog.projections.qdrant_index.index import BEAM
 from mnemolog.projections.vectors.points import OWNER
 
@@ -34,7 +34,7 @@ async def recalls(
 ) -> Sequence[Recall]:
     """Measure the `scopes` largest scopes, largest first. Raises Unavailable."""
     draws = random.Random(seed)  # noqa: S311 -- it draws samples
-    with answered():
+    with translate_errors():
         owners = (await client.facet(collection.name, OWNER, limit=scopes, exact=True)).hits
         found = []
         for owner in owners:

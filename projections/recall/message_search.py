@@ -13,7 +13,7 @@ from typing import cast
 
 import numpy as np
 
-from mnemolog.domain.erasure.owner import shown
+from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import MessageAnswer, MessageQuestion, RankedMessage
 from mnemolog.domain.ports.storage import Embedder, Scope, Store
@@ -92,7 +92,7 @@ class MessageSearch:
         return [
             RankedMessage(cast("MessageRow", row), score)
             for row, score in zip(await self._store.rows(partition, keys), scores, strict=True)
-            if row is not None and shown(row, hiding) and not row.get("withdrawn")
+            if row is not None and is_visible(row, hiding) and not row.get("withdrawn")
         ]
 
 

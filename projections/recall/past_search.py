@@ -16,7 +16,7 @@ from mnemolog.domain.ports.search import Past, PastMemory, Ranked, SearchQuestio
 from mnemolog.domain.ports.storage import VectorHit
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking, Nearest
-from mnemolog.projections.vectors.points import ranked
+from mnemolog.projections.vectors.points import rank_hits
 from mnemolog.projections.words.metadata import Metadata
 from mnemolog.projections.words.owners import TextVersion, Unchanged, WordMatches
 from mnemolog.projections.words.scoring import Texts
@@ -59,7 +59,7 @@ class PastSearch:
         meeting = None
         if where is not None:
             kept = self._kept if today.meeting is None else self._kept & today.meeting
-            meeting = np.append(kept, Metadata([row["metadata"] for row in rows.values()]).meeting(where))
+            meeting = np.append(kept, Metadata([row["metadata"] for row in rows.values()]).match_condition(where))
         identical = [at for at in today.identical if self._kept[at]]
         identical += [at for at, row in rows.items() if row["content"] == query and (meeting is None or meeting[at])]
         return WordMatches(names, places, today.texts.scores(query), today.texts, meeting, identical)
@@ -70,7 +70,7 @@ class PastSearch:
             VectorHit(row["id"], row["text_version"], float(np.clip(np.dot(np.asarray(own), vector), 0, 1)))
             for row, own in (self._replayed[identifier] for identifier in replayed)
         ]
-        return ranked([*hits, *await self._nearest_unchanged(vector, top, among)], top)
+        return rank_hits([*hits, *await self._nearest_unchanged(vector, top, among)], top)
 
     async def _nearest_unchanged(
         self, vector: Sequence[float], top: int, among: Sequence[str] | None

@@ -9,7 +9,7 @@ from typing import NamedTuple, cast
 import numpy as np
 from numpy.typing import NDArray
 
-from mnemolog.projections.embedding.batching import normalised
+from mnemolog.projections.embedding.batching import normalise_vector
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.words.scoring import Texts
 from mnemolog.projections.words.stop_words import is_stop_word
@@ -34,7 +34,7 @@ def weigh_query(query: Encoding, texts: Texts) -> WeightedQuery:
     weights = (texts.rarity(words) / np.sqrt([pieces[word] for word in words])).astype(np.float32)
     first = np.argsort(-weights, kind="stable")[:_MOST_TOKENS]
     scales = weights[first] / weights[first].sum() / np.linalg.norm(vectors[first], axis=1)
-    return WeightedQuery(cast("Sequence[float]", normalised(weights @ vectors)), vectors[first] * scales[:, None])
+    return WeightedQuery(cast("Sequence[float]", normalise_vector(weights @ vectors)), vectors[first] * scales[:, None])
 
 
 def keep_ends(text: str, most: int) -> str:

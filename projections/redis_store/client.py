@@ -197,18 +197,18 @@ class Wire:
                 await pool.release(connection)
         except (RedisError, OSError, TimeoutError) as error:
             self._client.failed(pool, error)
-            raise _named(error) from error
+            raise _explain_error(error) from error
 
     async def ask(self, *commands: RedisCommand) -> list[Any]:
         """Send commands that are safe to repeat to the node that has the first one's key; return their replies."""
         at = commands[0][1] if commands and commands[0][0] not in _KEYLESS else None
-        return await self._found(at, lambda link: link.ask(*commands))
+        return await self._ask_owner(at, lambda link: link.ask(*commands))
 
     async def run(self, script: Script, keys: Sequence[str | bytes], *arguments: str | bytes | int) -> Any:
         """Run a script that is safe to repeat."""
-        return await self._found(keys[0], lambda link: link.run(script, keys, *arguments))
+        return await self._ask_owner(keys[0], lambda link: link.run(script, keys, *arguments))
 
-    async def _found(self, at: RedisNode | None, ask: Callable[[Link], Awaitable[_T]]) -> _T:
+    async def _ask_owner(self, at: RedisNode | None, ask: Callable[[Link], Awaitable[_T]]) -> _T:
         """Ask the node that has the key, and once more if the connection was lost: Redis may have restarted.
 
         While a slot moves, a node may name its former owner, which names the new one.
@@ -236,7 +236,7 @@ class Wire:
         await self._client.aclose(close_connection_pool=True)
 
 
-def _named(error: Exception) -> Exception:
+def _explain_error(error: Exception) -> Exception:
     text = str(error) or "no answer in time"
     if text.startswith("WRONGTYPE"):
         return Corrupt(f"Redis has other data under mnemolog's keys ({text}): run mnemolog projections rebuild")

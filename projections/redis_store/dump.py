@@ -12,7 +12,7 @@ from mnemolog.projections.redis_store.client import Client, Wire, keys_like
 from mnemolog.projections.redis_store.packing import stem_of, unpack_fields, unpack_member, unpack_places
 from mnemolog.projections.redis_store.plan import Names
 from mnemolog.projections.redis_store.scripts import OFFSETS
-from mnemolog.projections.redis_store.versions import DISCARDED, Following, parse_checkpoint
+from mnemolog.projections.redis_store.versions import DISCARDED, VersionTracker, parse_checkpoint
 
 _STEP = 500
 _SHORT = 20
@@ -25,7 +25,7 @@ class RedisDump:
     def __init__(self, client: Client, *, app: str = "mnemolog") -> None:
         """`app` is the deployment's name."""
         self._wire = Wire(client)
-        self._versions = Following(self._wire, app, None)
+        self._versions = VersionTracker(self._wire, app, None)
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
         """Return how far the views are."""

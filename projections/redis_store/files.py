@@ -7,7 +7,7 @@ commands that wrote the row, and a snapshot (RDB) the row itself. Rewriting fork
 2. There is at most one rewrite in `pause` seconds, whichever projector starts it. Later drops wait for the next one.
 3. A rewrite counts only once Redis reports success, and only for rows dropped before it began.
 4. If Redis does not allow it, as many managed services do not, it is tried again after the next pause. `trouble` has
-   the error, and `waiting` still returns since when dropped rows have been waiting.
+   the error, and `find_oldest_drop` still returns since when dropped rows have been waiting.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ return 0
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class Persistence:
     """Which files Redis writes, whether it is writing one now, and whether the last writes failed."""
 
     log: bool
@@ -64,11 +64,11 @@ class RedisFiles:
         self._clock = clock
         self._pause = pause
 
-    async def dropping(self) -> None:
+    async def note_drop(self) -> None:
         """Record that rows are about to be dropped, or were just dropped."""
         await self._wire.ask(("HINCRBY", self._mark, "drops", 1), ("HSETNX", self._mark, "since", self._clock()))
 
-    async def waiting(self) -> int | None:
+    async def find_oldest_drop(self) -> int | None:
         """Return since when (µs) dropped rows may still be in a file; None if there are none."""
         (since,) = await self._wire.ask(("HGET", self._mark, "since"))
         return None if since is None else int(since)
@@ -126,15 +126,15 @@ class RedisFiles:
                 message = "the snapshot could not be written; Redis' log says why"
                 raise Unavailable(message)
 
-    async def _idle(self) -> Kept:
+    async def _idle(self) -> Persistence:
         """Wait until Redis is not writing a file, and return the status then."""
         while True:
-            kept = await self._kept()
+            kept = await self._read_persistence()
             if not kept.busy:
                 return kept
             await asyncio.sleep(_POLL)
 
-    async def _kept(self) -> Kept:
+    async def _read_persistence(self) -> Persistence:
         texts = await self._wire.ask(("INFO", "persistence"), ("INFO", "server"))
         told = dict(line.split(":", 1) for text in texts for line in text.decode().split("\r\n") if ":" in line)
         return _read(told, saves=await self._saves())
@@ -156,19 +156,19 @@ class RedisFiles:
         self.trouble = said
 
 
-def _read(told: Mapping[str, str], *, saves: bool) -> Kept:
+def _read(told: Mapping[str, str], *, saves: bool) -> Persistence:
     busy = ("aof_rewrite_in_progress", "aof_rewrite_scheduled", "rdb_bgsave_in_progress")
-    return Kept(
+    return Persistence(
         log=told.get("aof_enabled") == "1",
         # With an append-only file, Redis does not report an older snapshot, which may still be on disk.
-        snapshots=told.get("aof_enabled") == "1" or saves or _saved(told),
+        snapshots=told.get("aof_enabled") == "1" or saves or _has_snapshot(told),
         busy=any(told.get(name, "0") != "0" for name in busy),
         log_failed=told.get("aof_last_bgrewrite_status") != "ok",
         snapshot_failed=told.get("rdb_last_bgsave_status") != "ok",
     )
 
 
-def _saved(told: Mapping[str, str]) -> bool:
+def _has_snapshot(told: Mapping[str, str]) -> bool:
     """Return whether there is a snapshot: it was loaded at the start, or saved later.
 
     Without a save, the time of the last one is that of the start.

@@ -40,11 +40,11 @@ class Fitness:
         if not self._runs:
             await self._run(key)
             self._runs = True
-        if said := evicting(await self._told(key)):
+        if said := explain_eviction(await self._read_info(key)):
             raise Unavailable(said)
         self._until = time.monotonic() + self._every
 
-    async def _told(self, key: str) -> dict[str, str]:
+    async def _read_info(self, key: str) -> dict[str, str]:
         try:
             async with self._wire.link(key) as link:
                 texts = await link.ask(("INFO", "memory"), ("INFO", "stats"))
@@ -70,7 +70,7 @@ class Fitness:
             raise Unavailable(message) from error
 
 
-def evicting(told: dict[str, str]) -> str:
+def explain_eviction(told: dict[str, str]) -> str:
     """Return why a Redis with this INFO cannot be used, or "" if it can."""
     policy = told.get("maxmemory_policy", "")
     if not policy.startswith("allkeys-") or told.get("maxmemory") == "0":

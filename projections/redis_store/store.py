@@ -29,7 +29,7 @@ from mnemolog.projections.redis_store.fitness import Fitness
 from mnemolog.projections.redis_store.packing import pack_member, pack_name, stem_of, unpack_fields, unpack_member
 from mnemolog.projections.redis_store.plan import Names, Plan
 from mnemolog.projections.redis_store.scripts import ATTACH, ATTACHMENTS, COUNT, NAMES, OFFSETS, PAGE, ROWS
-from mnemolog.projections.redis_store.versions import Following, parse_checkpoint, text_of
+from mnemolog.projections.redis_store.versions import VersionTracker, parse_checkpoint, text_of
 from mnemolog.projections.stores.matching import fits, trace
 
 _STEP = 500
@@ -56,7 +56,7 @@ class RedisStore:
         `dropping` is called before and after rows are dropped (`files.py`).
         """
         self._wire = Wire(client)
-        self._versions = Following(self._wire, app, version)
+        self._versions = VersionTracker(self._wire, app, version)
         self._fitness = Fitness(self._wire)
         self._seen: dict[int, int] = {}
         self._dropping = dropping
@@ -109,7 +109,7 @@ class RedisStore:
                 return answer
             if isinstance(stored, str):
                 self._versions.follow(partition, stored)
-            elif not await self._versions.refreshed(partition):
+            elif not await self._versions.refresh_version(partition):
                 sure = names
         message = f"the checkpoint of partition {partition} keeps changing: too many projectors work on it"
         raise Unavailable(message)
@@ -122,7 +122,7 @@ class RedisStore:
             stored = parse_checkpoint(text)
             if isinstance(stored, str):
                 self._versions.follow(partition, stored)
-            elif stored is not None or not await self._versions.refreshed(partition):
+            elif stored is not None or not await self._versions.refresh_version(partition):
                 return None if stored == redis_discard.DISCARDED else stored
         raise _restless(partition)
 
@@ -146,7 +146,7 @@ class RedisStore:
 
     # ---- reads -------------------------------------------------------------------------------------------------------
 
-    async def reached(self, partition: int) -> Checkpoint | None:
+    async def read_checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the stored checkpoint. Like any read, this raises Unavailable if it is lower than expected."""
         stored, _ = await self._read(partition, lambda names: self._wire.ask(("GET", names.checkpoint)))
         return stored
@@ -258,7 +258,7 @@ class RedisStore:
                 if stored is not None:
                     self.expect(partition, stored.offset)
                 return stored, answer
-            elif not await self._versions.refreshed(partition):
+            elif not await self._versions.refresh_version(partition):
                 has = f"facts below offset {stored.offset}" if stored and stored.offset > 0 else "nothing"
                 need = "the end of the log is not known yet" if wanted is None else f"offset {wanted} is needed"
                 message = f"the projection of partition {partition} is being refilled: it has {has}, {need}; try again"

@@ -2,11 +2,11 @@
 
 1. The key `{app}:live` names the live version of a deployment; without it, that is `FIRST`.
 2. A partition is handed over by one transaction on two checkpoints in the same slot. The new version must have come as
-   far as the old one, whose checkpoint becomes `moved` with the new version's name. Projectors and readers look at the
-   checkpoint anyway, so none of them uses an abandoned version.
+   far as the old one, whose checkpoint becomes `find_successor` with the new version's name. Projectors and readers
+   look at the checkpoint anyway, so none of them uses an abandoned version.
 3. The live key changes after all partitions have moved. An interrupted hand-over is simply repeated.
 
-A lease (`leased`) ensures that only one rebuild runs:
+A lease (`hold_lease`) ensures that only one rebuild runs:
 
 1. It contains the owner's name, and only the owner renews or releases it. Processes of the same rebuild share the name,
    and the lease lasts as long as any of them works.
@@ -45,7 +45,7 @@ _RENEW = Script("return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PE
 
 
 @contextlib.asynccontextmanager
-async def leased(wire: Wire, key: str, name: str, what: str, seconds: float = SECONDS) -> AsyncIterator[None]:
+async def hold_lease(wire: Wire, key: str, name: str, what: str, seconds: float = SECONDS) -> AsyncIterator[None]:
     """Hold a lease during the body. Raises Unavailable if another owner has it, or if it is lost meanwhile."""
     loop = asyncio.get_running_loop()
     length = round(seconds * 1_000)
@@ -126,7 +126,7 @@ def live_key(app: str) -> str:
     return f"{app}:live"
 
 
-class Following:
+class VersionTracker:
     """The version in which each partition is read and written, as far as this process knows."""
 
     def __init__(self, wire: Wire, app: str, pinned: str | None) -> None:
@@ -148,7 +148,7 @@ class Following:
         """Use the version to which a partition has moved."""
         self._moved[partition] = version
 
-    async def refreshed(self, partition: int) -> bool:
+    async def refresh_version(self, partition: int) -> bool:
         """Ask Redis for the live version; return whether it differs from the one used for this partition."""
         if self._pinned is not None:
             return False
@@ -171,16 +171,16 @@ class RedisVersions:
         self._key = live_key(app)
         self.rebuild = rebuild or uuid.uuid4().hex
 
-    def rebuilding(self) -> AbstractAsyncContextManager[None]:
+    def lock_rebuild(self) -> AbstractAsyncContextManager[None]:
         """Lock out other rebuilds. Raises Unavailable if one is running."""
-        return leased(self._wire, f"{self._app}:rebuild", self.rebuild, "a rebuild of the projections")
+        return hold_lease(self._wire, f"{self._app}:rebuild", self.rebuild, "a rebuild of the projections")
 
     async def live(self) -> str:
         """Return the live version."""
         (said,) = await self._wire.ask(("GET", self._key))
         return FIRST if said is None else said.decode()
 
-    async def moved(self, partition: int, version: str) -> str | None:
+    async def find_successor(self, partition: int, version: str) -> str | None:
         """Return the version to which a partition was handed over, or None."""
         (text,) = await self._wire.ask(("GET", Names(self._app, version, partition).checkpoint))
         stored = parse_checkpoint(text)

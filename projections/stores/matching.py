@@ -22,14 +22,14 @@ def fits(row: Row, matches: Sequence[Match]) -> bool:
 
 def _one(row: Row, match: Match) -> bool:
     if match.condition is not None:
-        return match.condition.holds(said(row))
+        return match.condition.holds(read_metadata(row))
     value = row.get(match.field)
     if not isinstance(value, str):
         return False
     return value == match.text if match.how == "equals" else match.text in value
 
 
-def said(row: Mapping[str, Any]) -> Mapping[str, Any] | None:
+def read_metadata(row: Mapping[str, Any]) -> Mapping[str, Any] | None:
     """Return the metadata of a memory or message, which its row has as JSON text, or None."""
     text = row.get(_METADATA)
     found: Mapping[str, Any] | None = None if text is None else canonical_json.reread(text)
@@ -45,7 +45,7 @@ def trace(match: Match) -> str:
     return spelled if match.how == "equals" else spelled[1:-1]
 
 
-def meeting(condition: Condition | None) -> tuple[Match, ...]:
+def build_matches(condition: Condition | None) -> tuple[Match, ...]:
     """Return the matches for a condition on metadata: first those that can be checked without parsing JSON."""
     if condition is None or not condition.tests:
         return ()

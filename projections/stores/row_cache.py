@@ -50,7 +50,7 @@ class RowCache:
             pages.clear()
         return pages
 
-    def changing(self, ops: Sequence[Op]) -> None:
+    def begin_batch(self, ops: Sequence[Op]) -> None:
         """Forget what a batch is about to change."""
         with self._lock:
             for op in ops:
@@ -58,7 +58,7 @@ class RowCache:
         if any(part in op.key for op in ops for part in self._within):
             self._pages = None
 
-    def changed(self, rows: Mapping[str, str]) -> None:
+    def finish_batch(self, rows: Mapping[str, str]) -> None:
         """Take the rows of a batch that is committed."""
         with self._lock:
             self._rows.update((key, text) for key, text in rows.items() if len(text) <= _LONGEST)

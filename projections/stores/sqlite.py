@@ -27,7 +27,7 @@ from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Op
 from mnemolog.projections.stores.matching import fits, trace
 from mnemolog.projections.stores.row_cache import RowCache
-from mnemolog.projections.stores.sqlite_batch import AlteredRow, Batch, checked, each, list_number
+from mnemolog.projections.stores.sqlite_batch import AlteredRow, Batch, list_number, parse_checked_row, select_in
 from mnemolog.projections.views import VERSION
 
 _SCHEMA = """
@@ -83,7 +83,7 @@ class SqliteStore:
         """Apply the changes of a batch and its checkpoint in one transaction."""
         del partition
         if self._fresh:
-            self._fresh.changing(ops)
+            self._fresh.begin_batch(ops)
         batch = Batch(self._db)
         self._db.execute("BEGIN IMMEDIATE")
         try:
@@ -101,7 +101,7 @@ class SqliteStore:
             if self._db.in_transaction:
                 self._db.execute("ROLLBACK")
         if self._fresh:
-            self._fresh.changed(batch.written)
+            self._fresh.finish_batch(batch.written)
         return answer
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
@@ -133,7 +133,7 @@ class SqliteStore:
 
     # ---- reads -------------------------------------------------------------------------------------------------------
 
-    async def reached(self, partition: int) -> Checkpoint | None:
+    async def read_checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the stored checkpoint, as readers see it."""
         del partition
         return self._read(_checkpoint_in)
@@ -147,14 +147,14 @@ class SqliteStore:
 
         def read(database: sqlite3.Connection) -> Sequence[Row | None]:
             if len(keys) == 1:
-                rows = list(each(database, sql, keys))
+                rows = list(select_in(database, sql, keys))
             else:
                 database.execute("BEGIN")  # all rows from the same state
                 try:
-                    rows = list(each(database, sql, keys))
+                    rows = list(select_in(database, sql, keys))
                 finally:
                     database.execute("COMMIT")
-            found = {row[0]: checked(*row) for row in rows}
+            found = {row[0]: parse_checked_row(*row) for row in rows}
             return [found.get(key) for key in keys]
 
         return await self._answer(read, at_once=len(keys) <= _FEW)
@@ -207,7 +207,7 @@ class SqliteStore:
 
         def entries(limit: int, skip: int, database: sqlite3.Connection) -> Iterator[tuple[int, str, Row]]:
             rows = database.execute(sql, (index, *behind, *traces, limit, skip))
-            return ((score, key, checked(key, text, said)) for score, key, text, said in rows)
+            return ((score, key, parse_checked_row(key, text, said)) for score, key, text, said in rows)
 
         def read(limit: int, skip: int, database: sqlite3.Connection) -> Sequence[tuple[int, str, Row]]:
             if skip > _FEW and after is None:
@@ -215,7 +215,7 @@ class SqliteStore:
                     order=order, before=">" if newest_first else "<", on="<=" if newest_first else ">="
                 )
                 return [
-                    (score, key, checked(key, *row))
+                    (score, key, parse_checked_row(key, *row))
                     for score, key, *row in database.execute(deep, (index, limit, skip))
                 ]
             return list(entries(limit, skip, database))
@@ -244,7 +244,7 @@ class SqliteStore:
                 "SELECT r.key, r.fields, r.checksum FROM view_places p CROSS JOIN view_rows r ON r.id = p.row"  # noqa: S608 -- ours
                 f' WHERE p."index" = (SELECT id FROM view_indexes WHERE name = ?){where}'
             )
-            return sum(fits(checked(*row), matches) for row in database.execute(sql, (index, *traces)))
+            return sum(fits(parse_checked_row(*row), matches) for row in database.execute(sql, (index, *traces)))
 
         return await self._answer(read, at_once=not matches)
 
@@ -275,7 +275,7 @@ class SqliteStore:
         """Return the attachment with this name of each row, or None."""
         del partition
         sql = 'SELECT key, value FROM view_rows CROSS JOIN view_attachments ON "row" = id AND name = ? WHERE key IN'
-        found = await self._answer(lambda db: dict(each(db, sql, keys, name)), at_once=len(keys) <= _FEW_NAMES)
+        found = await self._answer(lambda db: dict(select_in(db, sql, keys, name)), at_once=len(keys) <= _FEW_NAMES)
         return [found.get(key) for key in keys]
 
     def renew(self) -> None:

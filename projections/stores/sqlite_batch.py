@@ -29,7 +29,7 @@ _Place = tuple[int, int]
 
 
 @dataclass(slots=True)
-class _Touched:
+class _TouchedRow:
     """A row: as it stands in the table (`number` None if it does not), and as it will."""
 
     number: int | None = None
@@ -41,7 +41,7 @@ class _Touched:
     places: dict[str, _Place] = field(default_factory=dict)
 
 
-def each(
+def select_in(
     database: sqlite3.Connection, sql: str, values: Iterable[object], *others: object
 ) -> Iterator[tuple[Any, ...]]:
     """Yield what a statement that ends in `IN` finds for values, asked for in lots of few sizes, after `others`."""
@@ -62,7 +62,7 @@ def checksum(key: str, text: str) -> int:
     return zlib.crc32(f"{key} {text}".encode())
 
 
-def checked(key: str, text: str, said: int | None) -> dict[str, Any]:
+def parse_checked_row(key: str, text: str, said: int | None) -> dict[str, Any]:
     """Return a row's fields. Raises AlteredRow unless its checksum is right."""
     if said != checksum(key, text):
         raise AlteredRow(key)
@@ -81,7 +81,7 @@ class Batch:
     def __init__(self, database: sqlite3.Connection) -> None:
         """Take the connection that writes."""
         self._db = database
-        self._rows: dict[str, _Touched] = {}
+        self._rows: dict[str, _TouchedRow] = {}
         self._indexes: dict[str, int] = {}
         self._made: list[int] = []
         self.written: dict[str, str] = {}
@@ -101,14 +101,14 @@ class Batch:
     # ---- 1. what there is --------------------------------------------------------------------------------------------
 
     def _load(self, ops: Sequence[RowOp]) -> None:
-        self._rows = {op.key: _Touched() for op in ops}
-        by_number: dict[int, _Touched] = {}
+        self._rows = {op.key: _TouchedRow() for op in ops}
+        by_number: dict[int, _TouchedRow] = {}
         sql = "SELECT key, id, fields, checksum FROM view_rows WHERE key IN"
-        for key, number, text, said in each(self._db, sql, self._rows):
+        for key, number, text, said in select_in(self._db, sql, self._rows):
             row = by_number[number] = self._rows[key]
             row.number, row.text, row.alive, row.altered = number, text, True, said != checksum(key, text)
         sql = 'SELECT "row", family, "index", score FROM view_places WHERE "row" IN'
-        for number, family, index, score in each(self._db, sql, by_number):
+        for number, family, index, score in select_in(self._db, sql, by_number):
             by_number[number].stood[family] = (index, score)
         for row in by_number.values():
             row.places = dict(row.stood)
@@ -116,7 +116,7 @@ class Batch:
 
     def _open_indexes(self, names: set[str]) -> None:
         """Look up the ids of indexes, and create those that are missing."""
-        self._indexes.update(each(self._db, "SELECT name, id FROM view_indexes WHERE name IN", names))
+        self._indexes.update(select_in(self._db, "SELECT name, id FROM view_indexes WHERE name IN", names))
         for name in names - self._indexes.keys():
             made = self._db.execute("INSERT INTO view_indexes (name, size) VALUES (?, 0)", (name,)).lastrowid or 0
             self._indexes[name] = made
@@ -124,7 +124,7 @@ class Batch:
 
     # ---- 2. what becomes of it ---------------------------------------------------------------------------------------
 
-    def _change(self, row: _Touched, op: RowOp) -> None:
+    def _change(self, row: _TouchedRow, op: RowOp) -> None:
         match op:
             case Put(_, fields):
                 row.fields = _fields(row) | dict(fields)
@@ -138,7 +138,7 @@ class Batch:
                     row.places[family] = (row.places[family][0], score)
             case Move():
                 ids = [place[0] for place in row.places.values()]
-                found = each(self._db, "SELECT id, name FROM view_indexes WHERE id IN", ids)
+                found = select_in(self._db, "SELECT id, name FROM view_indexes WHERE id IN", ids)
                 into = {number: op.rename(name) for number, name in found}
                 self._open_indexes(set(into.values()))
                 row.places = {one: (self._indexes[into[number]], at) for one, (number, at) in row.places.items()}
@@ -149,7 +149,7 @@ class Batch:
 
     # ---- 3. what is written ------------------------------------------------------------------------------------------
 
-    def _following(self) -> int:
+    def _find_next_number(self) -> int:
         """Return the number that the next new row gets, if there is one."""
         if all(row.number is not None for row in self._rows.values()):
             return 0
@@ -163,7 +163,7 @@ class Batch:
     def _store(self) -> None:
         grown: dict[int, int] = dict.fromkeys(self._made, 0)
         left, bare, gone, changed, fresh, taken = [], [], [], [], [], []
-        following = self._following()
+        following = self._find_next_number()
         for key, row in self._rows.items():
             if row.number is None and row.alive:
                 row.number, following = following, following + 1
@@ -204,7 +204,7 @@ class Batch:
         self._many("DELETE FROM view_indexes WHERE id = ? AND size = 0", shrunk)
 
 
-def _fields(row: _Touched) -> dict[str, Any]:
+def _fields(row: _TouchedRow) -> dict[str, Any]:
     """Return a row's fields as they are by now."""
     if row.fields is None:
         try:

@@ -42,14 +42,16 @@ class Freshness:
         deadline = loop.time() + seconds
         wait = 0.0  # looking first costs less than waiting for others' texts
         while not await self._indexed(partition, offset, wait):
-            if not await self.missing(partition, scope, vector, before=offset):
+            if not await self.count_missing(partition, scope, vector, before=offset):
                 return True
             wait = min(deadline - loop.time(), _LOOK)
             if wait <= 0:
                 return False
         return True
 
-    async def missing(self, partition: int, scope: Scope, vector: Sequence[float], before: float = math.inf) -> int:
+    async def count_missing(
+        self, partition: int, scope: Scope, vector: Sequence[float], before: float = math.inf
+    ) -> int:
         """Count the scope's memories that the index lacks, of those changed `before` an offset.
 
         If there are many, some that were indexed with priority or changed later may be counted, too.
@@ -60,17 +62,17 @@ class Freshness:
             entries = await self._store.page(partition, index, limit=most + 1, newest_first=True)
             if sum(offset >= reached for offset, _, _ in entries) <= most:
                 fresh = [row for offset, _, row in entries if reached <= offset < before]
-                return len(fresh) - await self._known(scope, vector, fresh)
-        return await self._behind(partition, index, reached)
+                return len(fresh) - await self._count_indexed(scope, vector, fresh)
+        return await self._count_behind(partition, index, reached)
 
-    async def _known(self, scope: Scope, vector: Sequence[float], rows: Sequence[Row]) -> int:
+    async def _count_indexed(self, scope: Scope, vector: Sequence[float], rows: Sequence[Row]) -> int:
         """Count the memories that are in the index with their current text."""
         if not rows:
             return 0
         hits = await self._vectors.search(scope, vector, len(rows), [row["id"] for row in rows])
         return len({(hit.id, hit.version) for hit in hits} & {(row["id"], row["text_version"]) for row in rows})
 
-    async def _behind(self, partition: int, index: str, reached: int) -> int:
+    async def _count_behind(self, partition: int, index: str, reached: int) -> int:
         """Count the memories whose text was set at or after an offset, by binary search."""
         least, most = _MANY, await self._store.count(partition, index)
         while least < most:

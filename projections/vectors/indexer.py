@@ -126,7 +126,7 @@ class Indexer:
     async def step(self) -> int:
         """Index the next batch, then look ahead; return the number of records in the batch."""
         await self._locate()
-        projected = await self._store.reached(self._partition)
+        projected = await self._store.read_checkpoint(self._partition)
         end = projected.offset if projected else 0
         self.behind = max(end - self.offset, 0)
         if not self.behind:
@@ -139,14 +139,14 @@ class Indexer:
             return 0
         begun = time.monotonic()
         texts, gone = changes(records)
-        wanted = await self._scoped(texts) if texts else []
-        still = await self._store.reached(self._partition)
+        wanted = await self._attach_scopes(texts) if texts else []
+        still = await self._store.read_checkpoint(self._partition)
         if still is None or still.offset <= records[-1].offset:
             return 0  # the store was lost between the reads, so a missing row means nothing
         self._looked, self._gone = max(self._looked, records[-1].offset + 1), set()
         self._next_look = begun + _BETWEEN
         try:
-            points = await self._embedded([one for one in wanted if not self._is_ahead(one)], self._overtake)
+            points = await self._embed_texts([one for one in wanted if not self._is_ahead(one)], self._overtake)
         except Unavailable:
             await self._apply_removals(end)
             raise
@@ -197,7 +197,7 @@ class Indexer:
         offset = self.offset
         while offset < end and (records := await self._log.facts(self._partition, offset, _LOOK)):
             _, gone = changes(records)
-            if gone and (stored := await self._vectors.stored(sorted(gone))):
+            if gone and (stored := await self._vectors.find_stored(sorted(gone))):
                 await self._vectors.apply(self._partition, (), stored, self._stored)
             offset = records[-1].offset + 1
 
@@ -205,7 +205,7 @@ class Indexer:
         """Look ahead now and then while a batch is being embedded."""
         if time.monotonic() < self._next_look:
             return
-        projected = await self._store.reached(self._partition)
+        projected = await self._store.read_checkpoint(self._partition)
         if projected is not None:
             await self._look_ahead(projected.offset)
         self._next_look = time.monotonic() + _BETWEEN
@@ -226,8 +226,8 @@ class Indexer:
                 return
             texts, gone = changes(records)
             short = {one: said for one, said in texts.items() if len(said[-1]) <= _SHORT}
-            wanted = [one for one in await self._scoped(short) if not self._is_ahead(one)] if short else []
-            points = await self._embedded(_few(wanted))
+            wanted = [one for one in await self._attach_scopes(short) if not self._is_ahead(one)] if short else []
+            points = await self._embed_texts(_few(wanted))
             if points is None:
                 return
             if points or gone:
@@ -241,7 +241,7 @@ class Indexer:
         point = self._ahead.get(text.id)
         return point is not None and point.version == text.version
 
-    async def _scoped(self, texts: dict[str, tuple[str, int, str]]) -> list[_Text]:
+    async def _attach_scopes(self, texts: dict[str, tuple[str, int, str]]) -> list[_Text]:
         """Return the texts with their scopes, without memories that are gone or have a newer text."""
         keys = [names.memory(tenant, identifier) for identifier, (tenant, _, _) in texts.items()]
         rows = await self._store.rows(self._partition, keys)
@@ -253,7 +253,7 @@ class Indexer:
             found.append(_Text(identifier, version, scope, embedded_part(text)))
         return found
 
-    async def _embedded(self, wanted: Sequence[_Text], between: Between | None = None) -> list[Point] | None:
+    async def _embed_texts(self, wanted: Sequence[_Text], between: Between | None = None) -> list[Point] | None:
         """Embed the longest texts first, as texts of similar length go through the model together.
 
         `between` is called at each pause. Returns None if the work was stopped.
@@ -266,7 +266,7 @@ class Indexer:
                 return None
             lot = _within(rest[:most], _LOT_CHARACTERS, lambda one: len(one.text))
             rest = rest[len(lot) :]
-            found = await self._lot(lot, between)
+            found = await self._embed_lot(lot, between)
             if found is None:
                 return None
             points += found
@@ -274,10 +274,10 @@ class Indexer:
                 await between()
         return points
 
-    async def _lot(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
+    async def _embed_lot(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
         """Embed texts together; if that fails, one by one. Stop if all their memories are removed meanwhile."""
         steps = encode_in_steps(self._embedder, [one.text for one in lot])
-        while (encodings := await self._worked(steps)) is None:
+        while (encodings := await self._run_step(steps)) is None:
             if self._room.texts() < 1:
                 return None
             if between is not None:
@@ -286,22 +286,22 @@ class Indexer:
                 return []
         if isinstance(encodings, Exception):
             if len(lot) > 1:
-                return await self._embedded_alone(lot, between)
+                return await self._embed_singly(lot, between)
             self.failed += 1
             _log.error("memory %s cannot be embedded and will not be found by search", lot[0].id, exc_info=encodings)
             return []
         return [Point(one.id, one.version, one.scope, vector) for one, (vector, _) in zip(lot, encodings, strict=True)]
 
-    async def _embedded_alone(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
+    async def _embed_singly(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
         points: list[Point] = []
         for one in lot:
-            found = await self._lot([one], between)
+            found = await self._embed_lot([one], between)
             if found is None:
                 return None
             points += found
         return points
 
-    async def _worked(self, steps: Steps) -> Sequence[Encoding] | Exception | None:
+    async def _run_step(self, steps: Steps) -> Sequence[Encoding] | Exception | None:
         """Embed until the next pause, in a worker thread if there is one."""
         if self._room.threads is None:
             return advance(steps)

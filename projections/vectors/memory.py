@@ -33,7 +33,7 @@ class _Stored(NamedTuple):
     vector: NDArray[np.float32]
 
 
-def checked(vector: Sequence[float], dimension: int) -> NDArray[np.float32]:
+def check_vector(vector: Sequence[float], dimension: int) -> NDArray[np.float32]:
     """Return a vector as float32. Raises ValueError for a wrong dimension or numbers that are not finite.
 
     Otherwise an index would accept vectors that no search can find.
@@ -53,7 +53,7 @@ def similarity_of(cosine: float) -> float:
     return min(1.0, max(0.0, cosine))
 
 
-def _normalised(vector: NDArray[np.float32]) -> NDArray[np.float32]:
+def _normalise_vector(vector: NDArray[np.float32]) -> NDArray[np.float32]:
     """Return the vector scaled to length 1. A vector of zeros stays as it is, and is similar to nothing."""
     return vector / np.float32(float(np.linalg.norm(vector)) or 1.0)
 
@@ -83,7 +83,7 @@ class MemoryVectors:
 
         If any vector is invalid, nothing is changed.
         """
-        vectors = [checked(point.vector, self._dimension) for point in points]
+        vectors = [check_vector(point.vector, self._dimension) for point in points]
         with self._lock:
             self._gone.update(gone)
             for point, vector in zip(points, vectors, strict=True):
@@ -97,7 +97,7 @@ class MemoryVectors:
         if point.id in self._gone or (stored is not None and stored.version >= point.version):
             return
         self._remove(point.id)
-        self._points[point.id] = _Stored(point.version, point.scope, _normalised(vector))
+        self._points[point.id] = _Stored(point.version, point.scope, _normalise_vector(vector))
         self._scopes.setdefault(point.scope, set()).add(point.id)
 
     def _remove(self, identifier: str) -> None:
@@ -113,7 +113,7 @@ class MemoryVectors:
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
     ) -> Sequence[VectorHit]:
         """Return the `top` nearest points of the scope: best first, equal similarities by id."""
-        query = _normalised(checked(vector, self._dimension))
+        query = _normalise_vector(check_vector(vector, self._dimension))
         with self._lock:
             members = self._scopes.get(scope, set())
             some = members if among is None else members.intersection(among)
@@ -128,7 +128,7 @@ class MemoryVectors:
         ]
         return sorted(hits, key=lambda hit: (-hit.similarity, hit.id))[: max(0, top)]
 
-    async def stored(self, identifiers: Sequence[str]) -> Sequence[str]:
+    async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point."""
         with self._lock:
             return [identifier for identifier in identifiers if identifier in self._points]

@@ -19,7 +19,7 @@ import numpy as np
 from mnemolog.domain.ports.storage import Point, Scope, VectorHit
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.ids import length_prefixed
-from mnemolog.projections.vectors.memory import checked
+from mnemolog.projections.vectors.memory import check_vector
 
 TENANT, OWNER, VERSION = "tenant", "owner", "version"
 PARTITION, OFFSET = "partition", "offset"
@@ -31,7 +31,7 @@ class ModelMismatchError(MnemologError):
 
 
 @lru_cache
-def reserved(partition: int) -> uuid.UUID:
+def make_checkpoint_id(partition: int) -> uuid.UUID:
     """Return the id of a partition's checkpoint. It is a UUID of version 5, which no memory has."""
     return uuid.uuid5(_RESERVED, str(partition))
 
@@ -49,7 +49,7 @@ def payload(point: Point) -> dict[str, Any]:
 def newest(points: Sequence[Point], dimension: int) -> dict[uuid.UUID, tuple[Point, list[float]]]:
     """Return the newest version of each point, with its vector. Raises ValueError if any vector is invalid."""
     found: dict[uuid.UUID, tuple[Point, list[float]]] = {}
-    for point, vector in [(point, checked(point.vector, dimension)) for point in points]:
+    for point, vector in [(point, check_vector(point.vector, dimension)) for point in points]:
         key = uuid.UUID(point.id)
         if key not in found or found[key][0].version < point.version:
             found[key] = (point, vector.tolist())
@@ -69,6 +69,6 @@ def just_below(hit: VectorHit) -> float | None:
     return float(np.nextafter(np.float32(hit.similarity), np.float32(-1.0))) if hit.similarity > 0 else None
 
 
-def ranked(hits: Sequence[VectorHit], top: int) -> list[VectorHit]:
+def rank_hits(hits: Sequence[VectorHit], top: int) -> list[VectorHit]:
     """Return the best hits: highest similarity first, equal ones by id."""
     return sorted(hits, key=lambda hit: (-hit.similarity, hit.id))[:top]

@@ -40,7 +40,7 @@ class _Sample(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Compared:
+class IndexComparison:
     """How many of `asked` memories each index has among its first ten hits.
 
     `found_before` is None if there is no old index to compare with. `alike` is the share of hits that both have in
@@ -67,7 +67,7 @@ class Compared:
         )
 
 
-class Reindexing:
+class Reindexer:
     """Fills and compares indexes for all partitions of a log."""
 
     def __init__(self, log: Log, store: Store, partitions: int, told: OnProgress, seed: int) -> None:
@@ -82,7 +82,7 @@ class Reindexing:
     async def fill(self, index: Index) -> None:
         """Index every partition up to the end that its views have now."""
         indexers = [Indexer(self._log, self._store, *index, partition) for partition in self._partitions]
-        ends = [await self._projected(partition) for partition in self._partitions]
+        ends = [await self._read_view_offset(partition) for partition in self._partitions]
         filling = set(self._partitions)
         while filling:
             for partition in sorted(filling):
@@ -93,22 +93,22 @@ class Reindexing:
             done = sum(min(one.offset, end) for one, end in zip(indexers, ends, strict=True))
             self._told("fill", done if filling else sum(ends), sum(ends))
 
-    async def compare(self, new: Index, old: Index | None) -> Compared:
+    async def compare(self, new: Index, old: Index | None) -> IndexComparison:
         """Search for the samples in both indexes."""
         samples = [sample for partition in self._partitions for sample in await self._samples(partition)]
         found, found_before, common = 0, 0, 0.0
         for done, sample in enumerate(samples):
-            ours = await _asked(new, sample)
+            ours = await _search_sample(new, sample)
             found += await self._finds(ours, sample)
             if old is not None:
-                theirs = await _asked(old, sample)
+                theirs = await _search_sample(old, sample)
                 found_before += await self._finds(theirs, sample)
                 common += len({hit.id for hit in ours} & {hit.id for hit in theirs}) / max(len(theirs), 1)
             self._told("compare", done + 1, len(samples))
-        return Compared(len(samples), found_before if old else None, found, common / max(len(samples), 1))
+        return IndexComparison(len(samples), found_before if old else None, found, common / max(len(samples), 1))
 
-    async def _projected(self, partition: int) -> int:
-        reached = await self._store.reached(partition)
+    async def _read_view_offset(self, partition: int) -> int:
+        reached = await self._store.read_checkpoint(partition)
         return reached.offset if reached else 0
 
     async def _finds(self, hits: Sequence[VectorHit], sample: _Sample) -> bool:
@@ -137,6 +137,6 @@ class Reindexing:
         ]
 
 
-async def _asked(index: Index, sample: _Sample) -> Sequence[VectorHit]:
+async def _search_sample(index: Index, sample: _Sample) -> Sequence[VectorHit]:
     (vector,) = index.embedder.embed([embedded_part(sample.text)])
     return await index.vectors.search(sample.scope, vector, _TOP)

@@ -24,18 +24,18 @@ def view(fact: Fact) -> Sequence[Op]:
         case ClientCreated() as created:
             key = keys.client(tenant, created.client)
             row = created.model_dump(exclude={"client"}) | {"id": created.client}
-            return _listed(fact, key, row, "client", created.client)
+            return _index_credential(fact, key, row, "client", created.client)
         case TokenCreated() as created:
             key = keys.token(tenant, created.token)
             row = created.model_dump(exclude={"token", "token_sha256"}) | {
                 "id": created.token,
                 "source": fact.source.packed,
             }
-            return _listed(fact, key, row, "token", created.token_sha256)
+            return _index_credential(fact, key, row, "token", created.token_sha256)
         case KeyCreated() as created:
             key = keys.key(tenant, created.key)
             row = created.model_dump(exclude={"key"}) | {"id": created.key}
-            return _listed(fact, key, row, "key", created.key)
+            return _index_credential(fact, key, row, "key", created.key)
         case ClientRevoked(client=client):
             return [Drop(keys.client(tenant, client))]
         case TokenRevoked(token=token):
@@ -46,7 +46,7 @@ def view(fact: Fact) -> Sequence[Op]:
             return []
 
 
-def _listed(fact: Fact, key: str, row: dict[str, object], kind: str, found_by: str) -> Sequence[Op]:
+def _index_credential(fact: Fact, key: str, row: dict[str, object], kind: str, found_by: str) -> Sequence[Op]:
     return [
         Put(key, row | {"tenant": fact.tenant, "created": fact.time}),
         Rank(key, "credential", keys.index(kind, found_by), fact.time),

@@ -27,17 +27,17 @@ def view(fact: Fact) -> Sequence[Op]:
         case OwnerErased(agent=agent, invoker=invoker):
             row = {"id": identifier, "agent": agent, "invoker": invoker, "below": fact.payload.bound(fact.ordinal)}
             index = keys.index("erased-owners", fact.tenant)
-            return [Put(key, row), Rank(key, "tenant", index, fact.ordinal), *waiting(fact, "owner")]
+            return [Put(key, row), Rank(key, "tenant", index, fact.ordinal), *list_as_hidden(fact, "owner")]
         case OwnerClosed():
-            return [Drop(key), Drop(keys.hidden(fact.tenant, "owner", identifier)), *list_finished(fact, "owner")]
+            return [Drop(key), Drop(keys.hidden_key(fact.tenant, "owner", identifier)), *list_finished(fact, "owner")]
         case _:
             return []
 
 
-def waiting(fact: Fact, kind: str, entry: str = "") -> Sequence[Op]:
+def list_as_hidden(fact: Fact, kind: str, entry: str = "") -> Sequence[Op]:
     """Return the changes that list a hidden stream, or one hidden entry of it, as waiting for erasure."""
     identifier = own_id(fact.stream)
-    key = keys.hidden(fact.tenant, kind, identifier, entry)
+    key = keys.hidden_key(fact.tenant, kind, identifier, entry)
     row = {"tenant": fact.tenant, "kind": kind, "id": identifier, "entry": entry, "since": fact.time}
     return [
         Put(key, row),

@@ -91,7 +91,7 @@ def undone(tenant: str, undo: str) -> str:
     return index("undone", tenant, undo)
 
 
-def expiring(tenant: str) -> str:
+def expiry_index(tenant: str) -> str:
     """Return the index of the memories with an expiry that are not yet retired, by that time."""
     return index("expiring", tenant)
 
@@ -126,7 +126,7 @@ def erasure(tenant: str, identifier: str) -> str:
     return f"{tenant}/erasure/{identifier}"
 
 
-def hidden(tenant: str, kind: str, identifier: str, entry: str = "") -> str:
+def hidden_key(tenant: str, kind: str, identifier: str, entry: str = "") -> str:
     """Return the key of what is hidden and not yet erased: a stream, or of a session the event with this number."""
     return f"{tenant}/hidden/{kind}.{identifier}.{entry}"
 

@@ -24,7 +24,7 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import from_text
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.views import keys
-from mnemolog.projections.views.erasures import waiting
+from mnemolog.projections.views.erasures import list_as_hidden
 
 _CURRENT, _RETIRED = keys.prefix("memories"), keys.prefix("retired")
 
@@ -40,7 +40,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 "agent": agent,
                 "invoker": invoker,
                 "content": content,
-                "metadata": stored(metadata),
+                "metadata": dump_metadata(metadata),
                 "created": fact.time,
                 "updated": fact.time,
                 "text_version": fact.version,
@@ -61,7 +61,7 @@ def view(fact: Fact) -> Sequence[Op]:
         case MemoryUpdated(content=content, metadata=metadata) as change:
             fields: dict[str, object] = {"updated": fact.time}
             if "metadata" in change.model_fields_set:
-                fields["metadata"] = stored(metadata)
+                fields["metadata"] = dump_metadata(metadata)
             if "content" in change.model_fields_set:
                 fields |= {"content": content, "text_version": fact.version}
             else:
@@ -93,9 +93,9 @@ def view(fact: Fact) -> Sequence[Op]:
                 *link_undo(key, fact, undo),
             ]
         case MemoryDeleted():
-            return [Drop(key), *waiting(fact, "memory")]
+            return [Drop(key), *list_as_hidden(fact, "memory")]
         case MemoryErased(ended=True):
-            return [Drop(key), Drop(keys.hidden(tenant, "memory", identifier))]
+            return [Drop(key), Drop(keys.hidden_key(tenant, "memory", identifier))]
         case MemoryErased():
             return [Drop(key)]
         case _:
@@ -130,7 +130,7 @@ def _set_expiry(key: str, tenant: str, expires: str | None) -> list[Op]:
     time = from_text(expires)
     return [
         Put(key, {"expires": time}),
-        Rank(key, "expiring", keys.expiring(tenant), time),
+        Rank(key, "expiring", keys.expiry_index(tenant), time),
         Rank(key, "due", keys.due("expiry"), time),
     ]
 
@@ -150,6 +150,6 @@ def elsewhere(field: str, created: str | None) -> dict[str, int]:
     return {} if created is None else {field: from_text(created)}
 
 
-def stored(metadata: Json | None) -> str | None:
+def dump_metadata(metadata: Json | None) -> str | None:
     """Return a caller's metadata as the JSON text that `contains` filters match; None if there is none."""
     return None if metadata is None else canonical_json.text(metadata)

@@ -18,7 +18,7 @@ from mnemolog.domain.aggregates.message import (
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.views import keys
-from mnemolog.projections.views.memories import elsewhere, link_undo, places, stored
+from mnemolog.projections.views.memories import dump_metadata, elsewhere, link_undo, places
 
 UNDATED = 1 << 62
 """The score of a conversation whose newest message may have been erased."""
@@ -37,7 +37,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 "group": added.group,
                 "role": added.role,
                 "content": added.content,
-                "metadata": stored(added.metadata),
+                "metadata": dump_metadata(added.metadata),
                 "created": fact.time,
                 "number": added.number,
                 "ordinal": fact.ordinal,

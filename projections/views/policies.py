@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from mnemolog.domain.aggregates.policy import RetentionSet
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.schema import sent
+from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.view_ops import Op, Put, Rank
 from mnemolog.projections.views import keys
 
@@ -17,5 +17,5 @@ def view(fact: Fact) -> Sequence[Op]:
         return []
     key = keys.policy(fact.tenant)
     first = {"created": fact.time} if fact.version == 0 else {}
-    row = first | {"tenant": fact.tenant, "version": fact.version, "updated": fact.time} | sent(fact.payload)
+    row = first | {"tenant": fact.tenant, "version": fact.version, "updated": fact.time} | dump_given(fact.payload)
     return [Put(key, row), Rank(key, "all", keys.POLICIES, 0)]

@@ -30,12 +30,12 @@ from mnemolog.domain.aggregates.session import (
 )
 from mnemolog.domain.aggregates.strategy import KINDS, ExtractionCompleted, StrategyRearmed
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.schema import sent
+from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import SECOND, from_text
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Unrank
 from mnemolog.projections.views import keys
-from mnemolog.projections.views.erasures import waiting
+from mnemolog.projections.views.erasures import list_as_hidden
 
 
 def timers_of_new(key: str, strategies: Sequence[Mapping[str, Any]], created: int) -> Sequence[Op]:
@@ -101,13 +101,13 @@ def view(fact: Fact) -> Sequence[Op]:
         case SessionUpdated() as change:
             changed = "lifecycle_strategies" in change.model_fields_set
             return [
-                Put(key, sent(change)),
+                Put(key, dump_given(change)),
                 *(timers_of_changed(key, change.lifecycle_strategies, fact.time) if changed else []),
             ]
         case SessionDeleted():
-            return [Drop(key), *waiting(fact, "session")]
+            return [Drop(key), *list_as_hidden(fact, "session")]
         case SessionErased() as erased:
-            return _erased(fact, erased, tenant, identifier)
+            return _drop_erased(fact, erased, tenant, identifier)
         case StrategyExecuted() | StrategyRearmed() | ExtractionCompleted():
             return deadlines(fact, key)
         case EventAppended() | EventUpdated() | EventDeleted():
@@ -116,15 +116,15 @@ def view(fact: Fact) -> Sequence[Op]:
             return []
 
 
-def _erased(fact: Fact, erased: SessionErased, tenant: str, identifier: str) -> Sequence[Op]:
+def _drop_erased(fact: Fact, erased: SessionErased, tenant: str, identifier: str) -> Sequence[Op]:
     whole = fact.subject == identifier
     gone = [keys.session(tenant, identifier)] if whole else []
     if erased.ended:
-        gone.append(keys.hidden(tenant, "session", identifier))
+        gone.append(keys.hidden_key(tenant, "session", identifier))
     for entry in sorted({taken.subject for taken in erased.took if taken.subject.startswith("event/")}):
         gone.append(keys.event(tenant, identifier, sequence_of(entry)))
         if whole or not erased.left:
-            gone.append(keys.hidden(tenant, "event", identifier, str(sequence_of(entry))))
+            gone.append(keys.hidden_key(tenant, "event", identifier, str(sequence_of(entry))))
     return [Drop(row) for row in gone]
 
 
@@ -138,24 +138,24 @@ def _event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
             return [
                 Put(key, row),
                 Rank(key, "session", keys.index("events", tenant, session), sequence),
-                _typed(key, tenant, session, appended.type, sequence),
+                _rank_by_type(key, tenant, session, appended.type, sequence),
                 _rank_by_speaker(key, fact, appended.emitter),
             ]
         case EventUpdated() as change:
-            fields = sent(change)
+            fields = dump_given(change)
             fields.pop("tokens", None)
             return [
                 Put(key, {"created": fact.time} | fields),
-                *([_typed(key, tenant, session, change.type, sequence)] if "type" in fields else []),
+                *([_rank_by_type(key, tenant, session, change.type, sequence)] if "type" in fields else []),
                 *([_rank_by_speaker(key, fact, fields["emitter"])] if "emitter" in fields else []),
             ]
         case _:
             # It stays listed by its speaker, whose erasure does not wait for the grace period.
             emptied: list[Op] = [Put(key, {"deleted": True, "body": None}), Unrank(key, "session"), Unrank(key, "type")]
-            return [*emptied, *waiting(fact, "event", str(sequence))]
+            return [*emptied, *list_as_hidden(fact, "event", str(sequence))]
 
 
-def _typed(key: str, tenant: str, session: str, kind: str, sequence: int) -> Op:
+def _rank_by_type(key: str, tenant: str, session: str, kind: str, sequence: int) -> Op:
     return Rank(key, "type", keys.index("events", tenant, session, "type", kind), sequence)
 
 

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 from mnemolog.domain.aggregates.space import SpaceCreated, SpaceDeleted, SpaceErased, SpaceUpdated
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.schema import sent
+from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank
 from mnemolog.projections.views import keys
-from mnemolog.projections.views.erasures import waiting
+from mnemolog.projections.views.erasures import list_as_hidden
 
 
 def view(fact: Fact) -> Sequence[Op]:
@@ -26,10 +26,10 @@ def view(fact: Fact) -> Sequence[Op]:
                 Rank(key, "tenant", keys.index("spaces", fact.tenant), fact.time),
             ]
         case SpaceUpdated() as change:
-            return [Put(key, sent(change))]
+            return [Put(key, dump_given(change))]
         case SpaceDeleted():
-            return [Drop(key), *waiting(fact, "space")]
+            return [Drop(key), *list_as_hidden(fact, "space")]
         case SpaceErased(ended=ended):
-            return [Drop(key), *([Drop(keys.hidden(fact.tenant, "space", identifier))] if ended else [])]
+            return [Drop(key), *([Drop(keys.hidden_key(fact.tenant, "space", identifier))] if ended else [])]
         case _:
             return []

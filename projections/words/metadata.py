@@ -67,7 +67,7 @@ class Metadata:
             column.change(texts, more)
         self._known.clear()
 
-    def meeting(self, condition: Condition) -> Meeting:
+    def match_condition(self, condition: Condition) -> Meeting:
         """Return for each memory whether its metadata meet a condition."""
         name = repr(condition)  # as conditions, `True` and 1 are equal
         if name in self._known:

@@ -103,7 +103,7 @@ class _Memories:
 
     def match(self, query: str, where: Condition | None, *, current: bool = False) -> WordMatches:
         """Return the score of each text for a query, and which meet a condition and, if asked, are `current`."""
-        meeting = None if where is None else self.metadata.meeting(where)
+        meeting = None if where is None else self.metadata.match_condition(where)
         if current and self._retired:  # after a large undo they would otherwise crowd out the candidates
             meeting = np.ones(len(self.names), np.bool_) if meeting is None else meeting.copy()
             meeting[list(self._retired)] = False

@@ -47,11 +47,11 @@ class _Terms(NamedTuple):
     def of(cls, texts: Sequence[str]) -> _Terms:
         """Return the terms of these texts."""
         if len(texts) > 1 and sum(map(len, texts)) > _STEP:
-            return cls.of(texts[: len(texts) // 2]).followed(cls.of(texts[len(texts) // 2 :]))
+            return cls.of(texts[: len(texts) // 2]).concatenate(cls.of(texts[len(texts) // 2 :]))
         codes, often = np.unique(terms(texts), return_counts=True)
         return cls(codes, np.minimum(often, _MOST_OFTEN).astype(np.uint16), len(texts))
 
-    def followed(self, other: _Terms) -> _Terms:
+    def concatenate(self, other: _Terms) -> _Terms:
         """Return the terms of these texts and of further ones."""
         codes = np.concatenate([self.codes, other.codes + np.uint64(self.many)])
         order = np.argsort(codes, kind="stable")
@@ -109,7 +109,7 @@ class _Part:
                 row[place] = 0.0
         return length
 
-    def having(self, asked: Codes) -> tuple[NDArray[Any], NDArray[Any]]:
+    def locate_terms(self, asked: Codes) -> tuple[NDArray[Any], NDArray[Any]]:
         """Return the place of each term that is asked for, and how many texts have it."""
         if not len(self._terms):
             return np.zeros(len(asked), np.int64), np.zeros(len(asked), np.int64)
@@ -155,7 +155,7 @@ class Texts:
         usual = _usual(length, many)
         parts = self._parts.copy() if usual == self._usual else [_Part(part.terms, usual) for part in self._parts]
         while parts and last.many * _SMALLER > parts[-1].many:
-            last = parts.pop().terms.followed(last)
+            last = parts.pop().terms.concatenate(last)
         self._parts, self._many, self._length, self._usual = [*parts, _Part(last, usual)], many, length, usual
 
     def keep(self, kept: NDArray[np.bool_]) -> Texts:
@@ -181,7 +181,7 @@ class Texts:
         subject = " ".join(word for word in query.split() if not is_stop_word(word))
         codes = np.sort(terms([subject, query], asked=True))
         asked, first = np.unique(codes >> TEXT_BITS, return_index=True)
-        found = [part.having(asked) for part in self._parts]
+        found = [part.locate_terms(asked) for part in self._parts]
         having = sum((many for _, many in found), np.zeros(len(asked), np.int64))
         rarity = self._idf(having) ** WEIGHTS.rarity_power * np.where(codes[first] & _PLACE, WEIGHTS.stop_word, 1)
         rarity = np.rint(rarity / (rarity.sum() or 1.0) * _OF_RARITY) / _OF_RARITY
@@ -192,7 +192,7 @@ class Texts:
     def rarity(self, words: Sequence[str]) -> Scores:
         """Return how rare each word is among these texts (IDF)."""
         codes = terms(words, asked=True)
-        having = sum((part.having(codes >> TEXT_BITS)[1] for part in self._parts), np.zeros(len(codes), np.int64))
+        having = sum((part.locate_terms(codes >> TEXT_BITS)[1] for part in self._parts), np.zeros(len(codes), np.int64))
         fewest = np.full(len(words), self._many)
         np.minimum.at(fewest, codes & _PLACE, having)
         return self._idf(fewest)

@@ -70,10 +70,10 @@ def terms(texts: Sequence[str], *, asked: bool = False) -> Codes:
     many = characters.astype(np.uint64)
     words, symbols = kinds == _WORD, np.flatnonzero(kinds == _SYMBOL)
     found = [
-        _whole(many, words),
-        _fours(many, words),
-        *_compounds(many, kinds),
-        *(() if joined.isascii() else _pairs(many, kinds == _UNSPACED, asked=asked)),
+        _hash_words(many, words),
+        _hash_four_grams(many, words),
+        *_hash_compounds(many, kinds),
+        *(() if joined.isascii() else _hash_pairs(many, kinds == _UNSPACED, asked=asked)),
         (many[symbols] * _POWERS[24], symbols),
     ]
     codes = np.concatenate([code for code, _ in found])
@@ -109,7 +109,7 @@ def _kinds(below: int) -> NDArray[np.uint8]:
     return kinds
 
 
-def _whole(characters: Codes, within: NDArray[np.bool_]) -> tuple[Codes, NDArray[Any]]:
+def _hash_words(characters: Codes, within: NDArray[np.bool_]) -> tuple[Codes, NDArray[Any]]:
     """Return each word, and where it begins."""
     begins = np.flatnonzero(within[1:] & ~within[:-1]) + 1
     if not len(begins):
@@ -120,14 +120,14 @@ def _whole(characters: Codes, within: NDArray[np.bool_]) -> tuple[Codes, NDArray
     return np.add.reduceat(characters[at] * _POWERS[place % len(_POWERS)], first), begins
 
 
-def _fours(characters: Codes, within: NDArray[np.bool_]) -> tuple[Codes, NDArray[Any]]:
+def _hash_four_grams(characters: Codes, within: NDArray[np.bool_]) -> tuple[Codes, NDArray[Any]]:
     """Return every four consecutive characters whose inner two belong to a word."""
     at = np.flatnonzero(within[1:-2] & within[2:-1])
     inside = np.where(within, characters, 0)
     return sum((inside[at + n] * _POWERS[n + 8] for n in range(4)), np.zeros(len(at), np.uint64)), at + 1
 
 
-def _compounds(characters: Codes, kinds: NDArray[np.uint8]) -> list[tuple[Codes, NDArray[Any]]]:
+def _hash_compounds(characters: Codes, kinds: NDArray[np.uint8]) -> list[tuple[Codes, NDArray[Any]]]:
     """Return the words that have symbols attached: each as a whole, and every four characters that include a symbol."""
     at = np.flatnonzero(kinds >= _BEFORE)
     if not len(at):
@@ -140,14 +140,14 @@ def _compounds(characters: Codes, kinds: NDArray[np.uint8]) -> list[tuple[Codes,
         return []
     within = words.copy()
     within[at] = True
-    wholes, begins = _whole(characters, within)
+    wholes, begins = _hash_words(characters, within)
     compound = np.flatnonzero(np.bincount(np.searchsorted(begins, at, "right") - 1))  # np.unique imports numpy.ma
-    fours, seconds = _fours(characters, within)
+    fours, seconds = _hash_four_grams(characters, within)
     mixed = ~(words[seconds] & words[seconds + 1])
     return [(wholes[compound], begins[compound]), (fours[mixed], seconds[mixed])]
 
 
-def _pairs(
+def _hash_pairs(
     characters: Codes, within: NDArray[np.bool_], *, asked: bool
 ) -> tuple[tuple[Codes, NDArray[Any]], tuple[Codes, NDArray[Any]]]:
     """Return every two consecutive characters, and every single one."""

@@ -12,7 +12,7 @@ import pytest
 from qdrant_client import AsyncQdrantClient, models
 
 from mnemolog.audit.log_reader import Differences, pages
-from mnemolog.audit.verification.stores import Folded, Memories, compare_vectors, memories
+from mnemolog.audit.verification.stores import FoldedViews, Memories, compare_vectors, memories
 from mnemolog.domain.ports.audit import StoredPoint
 from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
@@ -55,7 +55,7 @@ class Remembered:
             pass
         while await self._indexer.step():
             pass
-        folded = Folded(project)
+        folded = FoldedViews(project)
         async for page in pages(self.told.log, 0):
             folded.take_records(page)
         return {0: memories(folded)}

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from mnemolog.audit.log_reader import Differences
-from mnemolog.audit.verification.stores import Folded, compare
+from mnemolog.audit.verification.stores import FoldedViews, compare
 from mnemolog.projections.projector import Projector, project
 from mnemolog.projections.redis_store import client
 from mnemolog.projections.redis_store.dump import RedisDump
@@ -37,7 +37,7 @@ async def differences(told: Told, dump: RedisDump) -> Differences:
     """Compare every partition."""
     found = Differences()
     for partition in range(PARTITIONS):
-        await compare(told.log, dump, Folded(project), partition, found)
+        await compare(told.log, dump, FoldedViews(project), partition, found)
     return found
 
 

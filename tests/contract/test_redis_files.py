@@ -30,7 +30,7 @@ class Held:
         self.saves = "3600" in server.command
         self.now = 1
         self.files = RedisFiles(connect(server.url), lambda: self.now, pause=pause)
-        self.store = RedisStore(connect(server.url), dropping=self.files.dropping)
+        self.store = RedisStore(connect(server.url), dropping=self.files.note_drop)
         self.store.expect(0, 0)
         self._offset = 0
 
@@ -96,10 +96,10 @@ def test_guarantee_7_dropped_bytes_leave_the_files(server: RedisServer) -> None:
             assert server.ask("SAVE") == "+OK"
         assert held.in_files(), "the search for bytes must find them while they are there"
         await held.write(Drop("a"))
-        assert await held.files.waiting() == 1
+        assert await held.files.find_oldest_drop() == 1
         await held.rewritten()
         await held.gone()
-        assert await held.files.waiting() is None
+        assert await held.files.find_oldest_drop() is None
         assert not await held.files.step()
         server.restart()
         assert await held.store.rows(0, ["a", "b"]) == [None, {"t": "stays"}]
@@ -139,11 +139,11 @@ def test_what_is_dropped_during_a_rewrite_waits_for_the_next(server: RedisServer
         held.files._rewrite = meanwhile  # type: ignore[method-assign]
         held.now = 7
         await held.rewritten()
-        assert await held.files.waiting() == 7
+        assert await held.files.find_oldest_drop() == 7
         held.files._rewrite = begun  # type: ignore[method-assign]
         await held.rewritten()
         await held.gone()
-        assert await held.files.waiting() is None
+        assert await held.files.find_oldest_drop() is None
 
     run(server, story)
 
@@ -158,7 +158,7 @@ def test_rewrites_are_rare(server: RedisServer) -> None:
         another = RedisFiles(connect(server.url), lambda: 1, pause=60)
         silent = RedisFiles(connect(server.url), lambda: 1, pause=0)
         assert [await files.step() for files in (held.files, another, silent)] == [False, False, False]
-        assert await silent.waiting() == 1
+        assert await silent.find_oldest_drop() == 1
         await another.close()
         await silent.close()
 
@@ -175,7 +175,7 @@ def test_a_redis_that_does_not_allow_it_is_told(server: RedisServer) -> None:
         await held.write(Drop("a"))
         assert not await held.files.step()
         assert "BGREWRITEAOF" in (held.files.trouble or "")
-        assert await held.files.waiting() == 1
+        assert await held.files.find_oldest_drop() == 1
         assert await held.store.rows(0, ["a"]) == [None]
 
     try:

@@ -48,7 +48,7 @@ def test_a_redis_that_may_evict_is_refused_until_it_does_not(server: RedisServer
     server.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
 
     async def story(store: RedisStore) -> None:
-        for asked in (store.reached(0), store.page(0, "i"), store.apply(0, 0, ROWS, ONE)):
+        for asked in (store.read_checkpoint(0), store.page(0, "i"), store.apply(0, 0, ROWS, ONE)):
             with pytest.raises(Unavailable, match=r"is allkeys-lru.*set maxmemory-policy to noeviction"):
                 await asked
         server.ask("CONFIG", "SET", "maxmemory-policy", "noeviction")
@@ -75,7 +75,7 @@ def test_what_spares_our_keys_is_fine(server: RedisServer) -> None:
     """Keys that expire may go, as many services have it; and without a limit nothing ever does."""
 
     async def story(store: RedisStore) -> None:
-        assert await store.reached(0) is None
+        assert await store.read_checkpoint(0) is None
 
     for limit, policy in (("50mb", "volatile-lru"), ("0", "allkeys-lru")):
         server.ask("CONFIG", "SET", "maxmemory", limit)
@@ -100,6 +100,6 @@ def test_a_row_that_is_gone_is_no_empty_one(server: RedisServer) -> None:
 
 def test_figures_of_a_redis_that_has_evicted_name_the_rebuild() -> None:
     """The setting alone does not bring back what has gone."""
-    said = fitness.evicting({"maxmemory_policy": "allkeys-lfu", "maxmemory": "100", "evicted_keys": "7"})
+    said = fitness.explain_eviction({"maxmemory_policy": "allkeys-lfu", "maxmemory": "100", "evicted_keys": "7"})
     assert "already evicted 7 keys, so run mnemolog projections rebuild" in said
-    assert not fitness.evicting({})
+    assert not fitness.explain_eviction({})

@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import Wire
-from mnemolog.projections.redis_store.versions import leased
+from mnemolog.projections.redis_store.versions import hold_lease
 from tests.contract.test_store import story
 from tests.redis_stores import Corner
 
@@ -36,10 +36,10 @@ async def left(wire: Wire, key: str) -> int:
 async def test_one_has_it_and_renews_it_and_lets_it_go(corner: Corner) -> None:
     """Nobody else gets it meanwhile; those who have its name work under it, and end before him or not."""
     wire, key = corner.wire(), f"{corner.app}:lease"
-    async with leased(wire, key, "a", "the work", SECONDS):
+    async with hold_lease(wire, key, "a", "the work", SECONDS):
         with pytest.raises(Unavailable, match="the work is already running"):
-            await leased(wire, key, "b", "the work", SECONDS).__aenter__()
-        async with leased(wire, key, "a", "the work", SECONDS):
+            await hold_lease(wire, key, "b", "the work", SECONDS).__aenter__()
+        async with hold_lease(wire, key, "a", "the work", SECONDS):
             pass
         least = await left(wire, key)
         assert least > 0
@@ -47,7 +47,7 @@ async def test_one_has_it_and_renews_it_and_lets_it_go(corner: Corner) -> None:
             least = now
             await asyncio.sleep(0.05)
     assert await left(wire, key) < 0
-    async with leased(wire, key, "b", "the work", SECONDS):
+    async with hold_lease(wire, key, "b", "the work", SECONDS):
         pass
     await corner.close()
 
@@ -60,7 +60,7 @@ async def test_that_of_a_killed_one_runs_out(corner: Corner) -> None:
     refused = 0
     while True:
         try:
-            async with leased(wire, key, "b", "the work", SECONDS):
+            async with hold_lease(wire, key, "b", "the work", SECONDS):
                 break
         except Unavailable:
             refused += 1
@@ -75,7 +75,7 @@ async def test_who_has_lost_it_stops(corner: Corner) -> None:
     wire, key = corner.wire(), f"{corner.app}:lease"
 
     async def work() -> None:
-        async with leased(wire, key, "a", "the work", SECONDS):
+        async with hold_lease(wire, key, "a", "the work", SECONDS):
             await wire.ask(("SET", key, "b", "PX", 60_000))
             await asyncio.Event().wait()
 

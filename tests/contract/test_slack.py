@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog.workers.log.sqlite import SqliteLog, connect
-from mnemolog.workers.log.sqlite_scrub import ERASED, SCHEMA, left, rewrite
+from mnemolog.workers.log.sqlite_scrub import ERASED, SCHEMA, needs_rewrite, rewrite
 
 pytestmark = pytest.mark.contract
 ROWS = 3_000
@@ -104,12 +104,12 @@ def test_guarantee_7_nobody_brings_it_back(kept: Kept) -> None:
 
 def test_only_an_erasure_makes_it_due_again(kept: Kept) -> None:
     """Whoever asks learns it from the file, also in another process."""
-    assert left(kept.other)
+    assert needs_rewrite(kept.other)
     rewrite(kept.one)
     kept.other.execute("UPDATE texts SET text = text || 'y'")
-    assert not left(kept.other)
+    assert not needs_rewrite(kept.other)
     kept.other.execute(ERASED)
-    assert left(kept.one)
+    assert needs_rewrite(kept.one)
 
 
 def test_a_scrub_without_the_time_leaves_it_to_the_next(tmp_path: Path) -> None:

@@ -36,7 +36,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START, Position
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer import snapshot_sqlite
-from mnemolog.workers.sequencer.snapshot_file import opened
+from mnemolog.workers.sequencer.snapshot_file import open_snapshot
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import Snapshot, State, empty_delta
 from tests.doubles.snapshot import MemorySnapshot
@@ -114,12 +114,12 @@ def test_an_empty_snapshot_stands_at_the_start(reopen: Callable[[], Snapshot]) -
     key, offset, position, last = snapshot.start()
     assert len(key) == 32
     assert (offset, position, last) == (0, START, "")
-    assert (snapshot.slots(), snapshot.erasing()) == ({}, set())
+    assert (snapshot.slots(), snapshot.list_erasing()) == ({}, set())
     assert (snapshot.stream("s"), snapshot.key(b"m"), snapshot.group_of("g"), snapshot.token("s", 0)) == (None,) * 4
     assert snapshot.acceptance(1, "c") is None
     assert list(snapshot.newest(1, 5)) == []
-    assert list(snapshot.written("s", None, 5)) == []
-    assert list(snapshot.owned(b"o" * 16, 5)) == []
+    assert list(snapshot.list_facts("s", None, 5)) == []
+    assert list(snapshot.list_owned(b"o" * 16, 5)) == []
     assert reopen().start()[0] == key
 
 
@@ -181,12 +181,12 @@ def test_what_was_written_comes_back_in_order_and_goes(reopen: Callable[[], Snap
     save(reopen(), streams=streams, written={("a", v): rows[v] for v in (11, 3, 7, 10, 2, 9)})
     save(reopen(), written={("a", v): rows[v] for v in (8, 0, 1)} | {("b", 5): rows[5], ("a", 3): None})
     snapshot = reopen()
-    assert list(snapshot.written("a", None, 99)) == [rows[v] for v in (0, 1, 2, 7, 8, 9, 10, 11)]
-    assert list(snapshot.written("a", None, 2)) == [rows[0], rows[1]]
-    assert list(snapshot.written("a", "event/1", 2)) == [rows[1], rows[7]]
-    assert list(snapshot.written("a", None, 3, 2)) == [rows[7], rows[8], rows[9]]
-    assert list(snapshot.written("a", "event/1", 2, 1)) == [rows[7], rows[9]]
-    assert list(snapshot.written("a", "event/9", 2)) == list(snapshot.written("c", None, 2)) == []
+    assert list(snapshot.list_facts("a", None, 99)) == [rows[v] for v in (0, 1, 2, 7, 8, 9, 10, 11)]
+    assert list(snapshot.list_facts("a", None, 2)) == [rows[0], rows[1]]
+    assert list(snapshot.list_facts("a", "event/1", 2)) == [rows[1], rows[7]]
+    assert list(snapshot.list_facts("a", None, 3, 2)) == [rows[7], rows[8], rows[9]]
+    assert list(snapshot.list_facts("a", "event/1", 2, 1)) == [rows[7], rows[9]]
+    assert list(snapshot.list_facts("a", "event/9", 2)) == list(snapshot.list_facts("c", None, 2)) == []
     assert sorted(snapshot.written_versions("a", [9, 3, 0, 99])) == [rows[0], rows[9]]
     assert list(snapshot.written_versions("b", [5])) == [rows[5]]
 
@@ -219,11 +219,11 @@ def test_many_streams_are_loaded_at_once_with_all_their_facts(reopen: Callable[[
     streams = {name: Stream(HEAD, MemoryState(name.encode()[-2:] * 8)) for name in names[:80]}
     save(reopen(), streams=streams, written={at: row for at, row in rows.items() if at[0] in streams})
     snapshot = reopen()
-    found = snapshot.loaded([*names, names[1]])
+    found = snapshot.load_streams([*names, names[1]])
     assert {name: loaded.stream for name, loaded in found.items()} == streams
     for name, loaded in found.items():
-        assert list(loaded.written) == list(snapshot.written(name, None, 9))
-    assert snapshot.loaded([]) == {}
+        assert list(loaded.written) == list(snapshot.list_facts(name, None, 9))
+    assert snapshot.load_streams([]) == {}
 
 
 def test_a_stream_of_too_many_facts_is_not_loaded_whole(reopen: Callable[[], Snapshot]) -> None:
@@ -233,7 +233,7 @@ def test_a_stream_of_too_many_facts_is_not_loaded_whole(reopen: Callable[[], Sna
         ("a", 0): Written(0, "a", 0, b"", "c", 0, 9)
     }
     save(reopen(), streams=streams, written=rows)
-    found = reopen().loaded(["a", "b", "c"])
+    found = reopen().load_streams(["a", "b", "c"])
     assert list(found["a"].written) == [rows["a", 0]]
     assert "b" not in found or len(found["b"].written) == 2_500
 
@@ -256,7 +256,7 @@ def test_streams_are_looked_up_and_no_table_is_read(database: sqlite3.Connection
     asked: list[str] = []
     snapshot = SqliteSnapshot(database, RULES)
     database.set_trace_callback(asked.append)
-    snapshot.loaded([f"s{n}" for n in range(count)])
+    snapshot.load_streams([f"s{n}" for n in range(count)])
     database.set_trace_callback(None)
     for statement in asked:
         plan = [row[3] for row in database.execute(f"EXPLAIN QUERY PLAN {statement}")]
@@ -299,9 +299,9 @@ def test_tables_that_other_code_has_made_are_made_anew(database: sqlite3.Connect
 def test_streams_that_wait_for_the_eraser(reopen: Callable[[], Snapshot]) -> None:
     """Saved while they wait, gone when they no longer do."""
     save(reopen(), erasing={"a": True, "b": True, "c": False})
-    assert reopen().erasing() == {"a", "b"}
+    assert reopen().list_erasing() == {"a", "b"}
     save(reopen(), erasing={"a": False, "b": True})
-    assert reopen().erasing() == {"b"}
+    assert reopen().list_erasing() == {"b"}
 
 
 def test_clearing_forgets_everything(reopen: Callable[[], Snapshot]) -> None:
@@ -338,8 +338,8 @@ def test_a_state_reads_through_to_its_snapshot(reopen: Callable[[], Snapshot]) -
         state.apply(delta)
         assert state.stream("a") == Stream(HEAD, Ended())
         assert (state.key(b"k"), state.group_of("m"), state.token("a", 0)) == (None, None, None)
-        assert [row.version for row in state.written("a", None, 3)] == [1, 3, 4]
-        assert [row.version for row in state.written("a", "b", 3)] == [6]
+        assert [row.version for row in state.list_facts("a", None, 3)] == [1, 3, 4]
+        assert [row.version for row in state.list_facts("a", "b", 3)] == [6]
         assert sorted(row.version for row in state.written_versions("a", [0, 1, 6])) == [1, 6]
         assert [state.outside(1, n, 2) for n in range(3)] == [True, False, False]
         assert not state.outside(1, 0, 3)
@@ -443,17 +443,17 @@ def test_what_comes_to_an_owner_of_nothing_is_seen(reopen: Callable[[], Snapshot
     """A state remembers that there was nothing: until something comes, before it is saved and after."""
     state, mine = State(reopen()), b"o" * 16
     row = Owned(5, "acme/memory/a", "a")
-    assert list(state.owned(mine, 9)) == list(state.owned(mine, 9)) == []
+    assert list(state.list_owned(mine, 9)) == list(state.list_owned(mine, 9)) == []
     come, gone = empty_delta(), empty_delta()
     come.owned[mine, 5], gone.owned[mine, 5] = row, None
     state.apply(come)
-    assert list(state.owned(mine, 9)) == [row]
+    assert list(state.list_owned(mine, 9)) == [row]
     state.save()
-    assert list(state.owned(mine, 9)) == [row]
+    assert list(state.list_owned(mine, 9)) == [row]
     state.apply(gone)
-    assert list(state.owned(mine, 9)) == []
+    assert list(state.list_owned(mine, 9)) == []
     state.save()
-    assert list(state.owned(mine, 9)) == []
+    assert list(state.list_owned(mine, 9)) == []
 
 
 def test_what_is_owned_comes_back_in_the_order_of_its_ordinals(reopen: Callable[[], Snapshot]) -> None:
@@ -462,24 +462,24 @@ def test_what_is_owned_comes_back_in_the_order_of_its_ordinals(reopen: Callable[
     rows = {(mine, n): Owned(n, f"acme/memory/{n}", str(n)) for n in (9, 2, 5, 7)}
     save(reopen(), owned=rows | {(other, 1): Owned(1, "acme/group/g", "message/1")})
     save(reopen(), owned={(mine, 5): None})
-    assert [row.ordinal for row in reopen().owned(mine, 2)] == [2, 7]
-    assert list(reopen().owned(other, 9)) == [Owned(1, "acme/group/g", "message/1")]
+    assert [row.ordinal for row in reopen().list_owned(mine, 2)] == [2, 7]
+    assert list(reopen().list_owned(other, 9)) == [Owned(1, "acme/group/g", "message/1")]
     reopen().clear()
-    assert list(reopen().owned(mine, 9)) == []
+    assert list(reopen().list_owned(mine, 9)) == []
 
 
 @pytest.mark.parametrize("damage", ["no database", "a damaged page"])
 def test_a_damaged_file_is_removed(tmp_path: Path, damage: str) -> None:
     """A worker whose snapshot is damaged starts with an empty one: it costs a replay, nothing else."""
     file = tmp_path / "0.db"
-    with closing(opened(file)) as database:
+    with closing(open_snapshot(file)) as database:
         save(SqliteSnapshot(database, RULES), streams={f"acme/memory/{n}": Stream(HEAD, Ended()) for n in range(999)})
-    with closing(opened(file)) as database:
+    with closing(open_snapshot(file)) as database:
         assert SqliteSnapshot(database, RULES).start()[1] == 42
     whole = file.read_bytes()
     spoilt = b"x" * len(whole) if damage == "no database" else whole[:-8_192] + b"x" * 8_192
     file.write_bytes(spoilt)
-    with closing(opened(file)) as database:
+    with closing(open_snapshot(file)) as database:
         assert SqliteSnapshot(database, RULES).start()[1:] == (0, START, "")
 
 

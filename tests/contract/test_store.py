@@ -23,7 +23,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.stores import sqlite
-from mnemolog.projections.stores.matching import meeting
+from mnemolog.projections.stores.matching import build_matches
 from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.workers.log.sqlite import connect
@@ -90,7 +90,7 @@ async def keys(store: Store, index: str, **how: Any) -> list[str]:
 async def test_a_new_store_has_no_checkpoint_and_nothing_else(store: Store) -> None:
     """So a projector begins at offset 0, and a reader knows that nothing was projected."""
     assert await store.checkpoint(0) is None
-    assert await store.reached(0) is None
+    assert await store.read_checkpoint(0) is None
     assert await store.rows(0, ["a", "b"]) == [None, None]
     assert await store.rows(0, []) == []
     assert await store.page(0, "i") == []
@@ -101,10 +101,10 @@ async def test_a_new_store_has_no_checkpoint_and_nothing_else(store: Store) -> N
 async def test_a_batch_and_its_checkpoint_are_there_together(store: Store) -> None:
     """To the one who applies and to readers alike; an empty batch moves the checkpoint too."""
     assert await store.apply(0, 0, [Put("a", {"n": 1})], at(5)) == "applied"
-    assert await store.checkpoint(0) == await store.reached(0) == at(5)
+    assert await store.checkpoint(0) == await store.read_checkpoint(0) == at(5)
     assert await store.rows(0, ["a"]) == [{"n": 1}]
     assert await store.apply(0, 5, [], at(9)) == "applied"
-    assert await store.checkpoint(0) == await store.reached(0) == at(9)
+    assert await store.checkpoint(0) == await store.read_checkpoint(0) == at(9)
 
 
 @story
@@ -318,7 +318,7 @@ async def test_conditions_look_into_metadata(store: Store, where: Any, fitting: 
     for n, one in enumerate(said):
         text = None if one is None else canonical_json.text(one)
         await write(store, Put(f"k{n}", {"metadata": text}), Rank(f"k{n}", "f", "i", n))
-    matches = meeting(conditions.parse(where))
+    matches = build_matches(conditions.parse(where))
     assert await keys(store, "i", matches=matches) == [f"k{n}" for n in sorted(fitting)]
     assert await store.count(0, "i", matches) == len(fitting)
 

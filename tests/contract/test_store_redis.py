@@ -71,7 +71,7 @@ async def test_partitions_do_not_see_each_other(corner: Corner) -> None:
             assert await store.rows(p, ["a"]) == [{"p": p}]
             assert await store.page(p, "i", limit=1) == [(p, "a", {"p": p})]
             assert await store.count(p, "i") == (2 if p == 2 else 1)
-            assert await store.reached(p) == at(p + 1)
+            assert await store.read_checkpoint(p) == at(p + 1)
         assert await store.apply(1, 2, [Drop("a")], at(9)) == "applied"
         assert [await store.count(p, "i") for p in range(4)] == [1, 0, 2, 1]
 
@@ -95,7 +95,7 @@ async def every_call(store: RedisStore) -> None:
         assert len(await store.page(p, "i1", matches=[Match("t", "text 1")], limit=3)) == 3
         assert await store.count(p, "i1") == 15
         assert await store.count(p, "i1", [Match("t", "text 1")]) == 6
-        assert await store.checkpoint(p) == await store.reached(p) == at(2)
+        assert await store.checkpoint(p) == await store.read_checkpoint(p) == at(2)
 
 
 @story
@@ -169,7 +169,7 @@ async def test_a_server_in_cluster_mode_takes_every_call() -> None:
 async def test_a_reader_who_was_told_nothing_is_not_told_that_nothing_is_there(corner: Corner) -> None:
     """Without a checkpoint, only an empty log makes an empty answer true."""
     store = corner.store()
-    for ask in (store.rows(0, ["a"]), store.page(0, "i"), store.count(0, "i"), store.reached(0)):
+    for ask in (store.rows(0, ["a"]), store.page(0, "i"), store.count(0, "i"), store.read_checkpoint(0)):
         with pytest.raises(Unavailable, match="being refilled"):
             await ask
     store.expect(0, 0)
@@ -202,7 +202,7 @@ async def test_what_has_been_seen_is_never_unseen(corner: Corner) -> None:
     for damage in (("SET", f"{corner.app}:1:{{p0}}:at", "4 0:2"), ("DEL", f"{corner.app}:1:{{p0}}:at")):
         await wire.ask(damage)
         match = [Match("t", "x")]
-        for ask in (reader.rows(0, ["a"]), reader.page(0, "i"), reader.count(0, "i"), reader.reached(0)):
+        for ask in (reader.rows(0, ["a"]), reader.page(0, "i"), reader.count(0, "i"), reader.read_checkpoint(0)):
             with pytest.raises(Unavailable):
                 await ask
         for ask in (reader.page(0, "i", matches=match), reader.count(0, "i", match)):
@@ -228,13 +228,13 @@ async def test_a_read_is_not_refused_for_what_another_saw_after_it_was_asked(cor
         await answered.wait()
         return answer
 
-    assert await reader.reached(0) == at(1)
+    assert await reader.read_checkpoint(0) == at(1)
     reader._wire.ask = slow  # type: ignore[method-assign]
-    early = asyncio.create_task(reader.reached(0))
+    early = asyncio.create_task(reader.read_checkpoint(0))
     await asked.wait()
     reader._wire.ask = ask  # type: ignore[method-assign]
     await writer.apply(0, 1, [], at(2))
-    assert await reader.reached(0) == at(2)
+    assert await reader.read_checkpoint(0) == at(2)
     answered.set()
     assert await early == at(1)
     await writer.close()
@@ -559,7 +559,7 @@ async def test_an_idle_projector_notices_a_store_that_went_back(corner: Corner) 
     projector = Projector(history.log, store, p)
     while await projector.step():
         pass
-    whole = await store.reached(p)
+    whole = await store.read_checkpoint(p)
     assert whole is not None
     assert whole.offset == await history.log.end(p)
     await corner.clear()
@@ -567,7 +567,7 @@ async def test_an_idle_projector_notices_a_store_that_went_back(corner: Corner) 
         await store.count(p, "i")
     while await projector.step():
         pass
-    assert await store.reached(p) == Checkpoint(whole.offset, Position(*whole.position))
+    assert await store.read_checkpoint(p) == Checkpoint(whole.offset, Position(*whole.position))
     await store.close()
 
 

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 import pytest
 
-from mnemolog.domain.ports.usage import LastUse, Usage, UsageRecord, UsageScope, UsageWanted, slot_of_scope
+from mnemolog.domain.ports.usage import LastUse, Usage, UsageFilter, UsageRecord, UsageScope, slot_of_scope
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.ids import make_id
 from mnemolog.workers.usage.kafka import KafkaUsage
@@ -71,7 +71,7 @@ def test_what_is_written_is_read_and_the_newest_wins(opened: Opened) -> None:
         await usage.write([replace(first, calls=9, last=first.last + 9)])
 
     run(opened, write)
-    found = run(opened, lambda usage: usage.records(UsageWanted()))
+    found = run(opened, lambda usage: usage.records(UsageFilter()))
     assert found == [replace(first, calls=9, last=first.last + 9), second]
 
 
@@ -90,20 +90,20 @@ def test_only_what_is_wanted_is_told(opened: Opened) -> None:
     async def ask(usage: Usage) -> None:
         await usage.write(all_of_them)
         for wanted, expected in (
-            (UsageWanted("acme"), [1, 2, 3, 4, 6]),
-            (UsageWanted("acme", "bot", "ann"), [1, 6]),
-            (UsageWanted("acme", invoker="bob"), [2]),
-            (UsageWanted("acme", "bot"), [1, 2, 3, 6]),
-            (UsageWanted(stream=SESSION), [4]),
-            (UsageWanted(stream=f"acme/session/{SESSION}"), [4]),
-            (UsageWanted(actor="token/t"), [4]),
-            (UsageWanted("acme", since=used(2).first, before=used(4).first), [2, 3]),
-            (UsageWanted("acme", "bot", "nobody"), []),
+            (UsageFilter("acme"), [1, 2, 3, 4, 6]),
+            (UsageFilter("acme", "bot", "ann"), [1, 6]),
+            (UsageFilter("acme", invoker="bob"), [2]),
+            (UsageFilter("acme", "bot"), [1, 2, 3, 6]),
+            (UsageFilter(stream=SESSION), [4]),
+            (UsageFilter(stream=f"acme/session/{SESSION}"), [4]),
+            (UsageFilter(actor="token/t"), [4]),
+            (UsageFilter("acme", since=used(2).first, before=used(4).first), [2, 3]),
+            (UsageFilter("acme", "bot", "nobody"), []),
         ):
             found = await usage.records(wanted)
             assert [(r.first - NOON) // 1_000_000 for r in found] == expected, wanted
             assert await usage.count(wanted) == len(expected)
-        assert await usage.records(UsageWanted("acme"), 2) == [all_of_them[3], all_of_them[5]]
+        assert await usage.records(UsageFilter("acme"), 2) == [all_of_them[3], all_of_them[5]]
 
     run(opened, ask)
 
@@ -114,11 +114,11 @@ def test_what_is_removed_is_gone(opened: Opened) -> None:
     async def remove(usage: Usage) -> None:
         await usage.write([used(n) for n in range(450)])
         await usage.write([used(1_000), used(1_001, UsageScope("bot", "bob"))])
-        assert await usage.remove(UsageWanted("acme", "bot", "ann", before=used(450).first)) == 450
-        assert await usage.remove(UsageWanted("acme", "bot", "ann", before=used(450).first)) == 0
+        assert await usage.remove(UsageFilter("acme", "bot", "ann", before=used(450).first)) == 450
+        assert await usage.remove(UsageFilter("acme", "bot", "ann", before=used(450).first)) == 0
 
     run(opened, remove)
-    left = run(opened, lambda usage: usage.records(UsageWanted()))
+    left = run(opened, lambda usage: usage.records(UsageFilter()))
     assert left == [used(1_000), used(1_001, UsageScope("bot", "bob"))]
 
 
@@ -128,10 +128,10 @@ def test_several_selections_are_removed_together(opened: Opened) -> None:
     async def remove(usage: Usage) -> None:
         await usage.write(records)
         assert await usage.remove() == 0
-        owners = [UsageWanted("acme", "bot", f"user-{n}") for n in range(6)]
-        people = [UsageWanted("acme", invoker=f"user-{n}") for n in range(4, 9)]
+        owners = [UsageFilter("acme", "bot", f"user-{n}") for n in range(6)]
+        people = [UsageFilter("acme", invoker=f"user-{n}") for n in range(4, 9)]
         assert await usage.remove(*owners, *people) == 9
-        assert await usage.records(UsageWanted()) == records[9:]
+        assert await usage.records(UsageFilter()) == records[9:]
 
     run(opened, remove)
 
@@ -144,8 +144,8 @@ def test_the_last_use_of_a_credential_stays(opened: Opened) -> None:
         await usage.write_uses(uses)
         await usage.write([used(1)])
         await usage.write_uses([uses[0]._replace(at=NOON + 9)])
-        assert await usage.count(UsageWanted()) == 1
-        assert await usage.remove(UsageWanted()) == 1
+        assert await usage.count(UsageFilter()) == 1
+        assert await usage.remove(UsageFilter()) == 1
 
     run(opened, work)
     assert set(run(opened, lambda usage: usage.uses())) == {uses[0]._replace(at=NOON + 9), *uses[1:]}
@@ -158,7 +158,7 @@ def test_removed_records_leave_no_byte_in_the_embedded_file(tmp_path: Path) -> N
 
     async def work(usage: Usage) -> int:
         await usage.write([used(n, UsageScope("bot", name)) for n in range(300)])
-        return await usage.remove(UsageWanted("acme", "bot", name))
+        return await usage.remove(UsageFilter("acme", "bot", name))
 
     assert run(lambda: SqliteUsage(file), work) == 300
     left = b"".join(path.read_bytes() for path in tmp_path.iterdir())
@@ -168,12 +168,12 @@ def test_removed_records_leave_no_byte_in_the_embedded_file(tmp_path: Path) -> N
 def test_what_one_owner_or_session_has_is_found_without_reading_the_tenants_records(tmp_path: Path) -> None:
     """An erasure removes it while users wait for the log's thread: the index of its owner or stream is asked."""
     file, asked = tmp_path / "mnemolog.db", list[str]()
-    session = UsageWanted("acme", stream=f"session/{SESSION}", before=NOON)
+    session = UsageFilter("acme", stream=f"session/{SESSION}", before=NOON)
 
     async def work(usage: Usage) -> None:
         assert isinstance(usage, SqliteUsage)
         usage._database.set_trace_callback(asked.append)
-        for wanted in (session, UsageWanted("acme", "bot", "ann", before=NOON), UsageWanted("acme", invoker="ann")):
+        for wanted in (session, UsageFilter("acme", "bot", "ann", before=NOON), UsageFilter("acme", invoker="ann")):
             await usage.remove(wanted)
             await usage.count(wanted)
             await usage.records(wanted, 9)
@@ -195,7 +195,7 @@ def test_damaged_pages_of_the_embedded_file_are_no_trouble_to_wait_out(tmp_path:
         opened.seek(20 * 4_096)
         opened.write(b"?" * (file.stat().st_size - opened.tell()))
     usage = SqliteUsage(file)
-    for work in (usage.records(UsageWanted("acme")), usage.remove(UsageWanted("acme"))):
+    for work in (usage.records(UsageFilter("acme")), usage.remove(UsageFilter("acme"))):
         with pytest.raises(Corrupt, match="malformed"):
             asyncio.run(work)
     asyncio.run(usage.close())
@@ -211,6 +211,6 @@ def test_a_record_of_another_kind_is_passed_over_on_kafka(kafka: object) -> None
         await usage._send([(0, b"\xff", b"no json"), (1, b"k", b"[]")])
         await usage.write([used(1)])
         await usage.mark()
-        assert await usage.records(UsageWanted()) == [used(1)]
+        assert await usage.records(UsageFilter()) == [used(1)]
 
     run(lambda: KafkaUsage(topics), work)

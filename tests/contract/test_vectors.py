@@ -229,7 +229,7 @@ def test_a_removed_point_stays_gone(vectors: Vectors) -> None:
     apply(vectors, [point(1), point(2)])
     apply(vectors, gone=[identifier(1)])
     assert found(vectors) == {identifier(2): 0}
-    assert asyncio.run(vectors.stored([identifier(n) for n in (3, 2, 1)])) == [identifier(2)]
+    assert asyncio.run(vectors.find_stored([identifier(n) for n in (3, 2, 1)])) == [identifier(2)]
     apply(vectors, [point(1, version=7), point(3)])
     assert found(vectors) == {identifier(2): 0, identifier(3): 0}
     assert asyncio.run(vectors.count()) == 2

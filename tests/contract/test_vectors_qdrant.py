@@ -16,7 +16,7 @@ from qdrant_client import models
 
 from mnemolog.domain.ports.storage import Scope, Vectors
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.qdrant_index.client import Collection, Missing, connect, models_in
+from mnemolog.projections.qdrant_index.client import Collection, CollectionMissing, connect, models_in
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.qdrant_index.recall import recalls
 from mnemolog.projections.vectors.points import ModelMismatchError
@@ -117,7 +117,7 @@ async def test_a_collection_that_is_lost_is_made_anew_with_its_alias(shared: qdr
     await shared.client.delete_collection(shared.where.name)
     assert await found(made) == {}
     assert await made.count() == 0
-    with pytest.raises(Missing, match="a vectors worker creates and fills it"):
+    with pytest.raises(CollectionMissing, match="a vectors worker creates and fills it"):
         await made.apply(0, [point(2)], [], 8)
     assert await made.checkpoint(0) is None
     await made.apply(0, [point(1), point(2)], [], 8)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from mnemolog.domain.aggregates.state import Acceptance, Delta, EventToken, Owned, Slot, Stream, Written
 from mnemolog.domain.values.records import START, Position
-from mnemolog.workers.sequencer.state import Loaded, empty_delta
+from mnemolog.workers.sequencer.state import LoadedStream, empty_delta
 
 
 class MemorySnapshot:
@@ -45,7 +45,7 @@ class MemorySnapshot:
         """Return the counters of every slot."""
         return dict(self._all.slots)
 
-    def erasing(self) -> set[str]:
+    def list_erasing(self) -> set[str]:
         """Return the streams that wait for the eraser."""
         return {name for name, waits in self._all.erasing.items() if waits}
 
@@ -73,21 +73,21 @@ class MemorySnapshot:
         """Return the existing acceptances of these commands, each given with its slot."""
         return {at: self._all.acceptances[at] for at in commands if at in self._all.acceptances}
 
-    def loaded(self, names: Sequence[str]) -> dict[str, Loaded]:
+    def load_streams(self, names: Sequence[str]) -> dict[str, LoadedStream]:
         """Return the existing ones of these streams, with all their facts that are not erased."""
         wanted = {name: self._all.streams[name] for name in names if name in self._all.streams}
         written: dict[str, list[Written]] = {name: [] for name in wanted}
         for (name, _), row in self._all.written.items():
             if row and name in wanted:
                 written[name].append(row)
-        return {name: Loaded(found, sorted(written[name])) for name, found in wanted.items()}
+        return {name: LoadedStream(found, sorted(written[name])) for name, found in wanted.items()}
 
     def newest(self, slot: int, size: int) -> Sequence[tuple[int, str]]:
         """Return (ordinal, command id) of the newest acceptances of a slot, newest first."""
         rows = ((a.ordinal, command) for (where, command), a in self._all.acceptances.items() if where == slot)
         return sorted(rows, reverse=True)[:size]
 
-    def written(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:
+    def list_facts(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:
         """Return the first facts of a stream after version `above` that are not erased."""
         rows = (row for (name, v), row in self._all.written.items() if name == stream and row and v > above)
         return sorted(row for row in rows if subject is None or row.subject == subject)[:limit]
@@ -96,7 +96,7 @@ class MemorySnapshot:
         """Return the facts of a stream that have these versions and are not erased."""
         return [row for v in versions if (row := self._all.written.get((stream, v)))]
 
-    def owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:
+    def list_owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:
         """Return the first things of an owner after ordinal `above`."""
         mine = (row for (whose, at), row in self._all.owned.items() if whose == owner and row and at > above)
         return sorted(mine)[:limit]

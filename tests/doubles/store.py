@@ -53,7 +53,7 @@ class MemoryStore:
         for held in (self.all_rows, self.all_attachments, self.all_places, self._lists, self._checkpoints):
             held.pop(partition, None)
 
-    async def reached(self, partition: int) -> Checkpoint | None:
+    async def read_checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the stored checkpoint."""
         return self._checkpoints.get(partition)
 

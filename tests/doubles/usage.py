@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mnemolog.domain.ports.usage import LastUse, UsageRecord, UsageWanted, in_order
+from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, in_order
 
 
 class MemoryUsage:
@@ -19,15 +19,15 @@ class MemoryUsage:
         """Store records; of those with the same key, the newest stays."""
         self._kept |= {record.key: record for record in records}
 
-    async def records(self, wanted: UsageWanted, limit: int | None = None) -> Sequence[UsageRecord]:
+    async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first."""
         return in_order(filter(wanted.fits, self._kept.values()), limit)
 
-    async def count(self, wanted: UsageWanted) -> int:
+    async def count(self, wanted: UsageFilter) -> int:
         """Return the number of matching records."""
         return len(await self.records(wanted))
 
-    async def remove(self, *selections: UsageWanted) -> int:
+    async def remove(self, *selections: UsageFilter) -> int:
         """Delete the matching records; return their number."""
         gone = {record for wanted in selections for record in await self.records(wanted)}
         for record in gone:

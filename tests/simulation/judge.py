@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 from unittest.mock import patch
 
-from mnemolog.audit.verification.partition import Check, verified
+from mnemolog.audit.verification.partition import Check, verify_partition
 from mnemolog.audit.verification.rederivation import candidates
 from mnemolog.domain.aggregates.session import EventAppended, EventDeleted, EventUpdated, SessionCreated, SessionUpdated
 from mnemolog.domain.aggregates.session_commands import UpdateEvents, UpdateSession
@@ -198,7 +198,7 @@ async def audited(world: World) -> None:
         with patch.multiple(ranges, ERASE_LIMIT=world.erase_limit):
             rules = candidates(world.rules)
             check = Check(world.partitions, lambda: State(MemorySnapshot(bytes(32))), project, rules)
-            result, folded = await verified(world.reader, partition, check)
+            result, folded = await verify_partition(world.reader, partition, check)
         assert not result.found.count, result.found.said
         rows, places = invariants.dump(world.store, partition if not world.folder else 0)
         assert rows == json.loads(json.dumps(dict(folded.rows)))

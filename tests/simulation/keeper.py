@@ -73,7 +73,7 @@ class Keeper:
         for partition in range(world.partitions):
             for kind in (*strategy.KINDS, "expiry"):
                 found += map(str, await due.timers(partition, kind, world.now, 0, 10))
-            found += map(str, await due.hidden(partition, world.now - world.rules.grace * 1_000_000 - 1, 0, 10))
+            found += map(str, await due.list_hidden(partition, world.now - world.rules.grace * 1_000_000 - 1, 0, 10))
         return found
 
     def _worker(self) -> Retention:

@@ -36,7 +36,7 @@ from mnemolog.workers.log.sqlite import SqliteLog, connect
 from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.sequencer import loop
 from mnemolog.workers.sequencer.decide_batch import Sequencer
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import Snapshot, State
 from tests.doubles.log import MemoryLog
@@ -54,7 +54,7 @@ EMBEDDER = HashingEmbedder()
 class Node:
     """Who sequences one partition: the snapshot is his own."""
 
-    sequencing: Sequencing
+    sequencing: SequencerLoop
     snapshot: Any
     started: bool = False
 
@@ -126,7 +126,7 @@ class World:
 
     def _node(self, partition: int, snapshot: Any = None) -> Node:
         kept = snapshot or self._snapshot()
-        made = Sequencing(self._hold(), lambda: kept, self.rules, partition, self.partitions)
+        made = SequencerLoop(self._hold(), lambda: kept, self.rules, partition, self.partitions)
         return Node(made, kept)
 
     def _projector(self, partition: int) -> Projector:

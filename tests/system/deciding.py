@@ -13,7 +13,7 @@ from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.system.sequencers import RULES, Sequencers, everything
 
 _PAUSE = 0.1
@@ -72,7 +72,7 @@ class Deciding:
             await asyncio.gather(*map(self._keep, running.each))
             self.holes = sum(one._intake.holes for one in running.each)
 
-    async def _keep(self, sequencing: Sequencing) -> None:
+    async def _keep(self, sequencing: SequencerLoop) -> None:
         while not self._stopping.is_set():
             try:
                 await sequencing.step()

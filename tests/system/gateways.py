@@ -21,7 +21,7 @@ from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.snapshot import MemorySnapshot
 
 KEY = "5e" * 32
@@ -75,7 +75,7 @@ class Workers:
                 await one.close()
 
     async def _sequence(self, log: KafkaLog, partition: int) -> None:
-        sequencing = Sequencing(log, lambda: MemorySnapshot(bytes(32)), Rules(), partition, self._cluster.partitions)
+        sequencing = SequencerLoop(log, lambda: MemorySnapshot(bytes(32)), Rules(), partition, self._cluster.partitions)
         started = False
         while not self._stopping.is_set():
             try:

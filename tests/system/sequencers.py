@@ -22,7 +22,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.sqlite import connect
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 RULES = Rules()
@@ -56,7 +56,7 @@ class Sequencers:
     folder: Path
     rules: Rules = RULES
     log: KafkaLog = field(init=False)
-    each: list[Sequencing] = field(default_factory=list)
+    each: list[SequencerLoop] = field(default_factory=list)
     read: list[int] = field(default_factory=list)
     connections: list[sqlite3.Connection] = field(default_factory=list)
 
@@ -67,7 +67,7 @@ class Sequencers:
             state = connect(self.folder / f"state-{partition}.db", durable=False)
             self.connections.append(state)
             snapshot = _snapshot(state, self.rules)
-            self.each.append(Sequencing(self.log, snapshot, self.rules, partition, self.cluster.partitions))
+            self.each.append(SequencerLoop(self.log, snapshot, self.rules, partition, self.cluster.partitions))
             self.read.append(await self.each[-1].start())
         return self
 

@@ -11,7 +11,7 @@ from mnemolog.runtime.distributed.sequencing import create_role
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests import wishes
 from tests.system.sequencers import envelope, everything
 
@@ -37,14 +37,14 @@ async def write_everywhere(log):
 
 
 def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_path, monkeypatch, caplog):
-    cluster, may_replay, catch_up = kafka.topics(2), asyncio.Event(), Sequencing.catch_up
+    cluster, may_replay, catch_up = kafka.topics(2), asyncio.Event(), SequencerLoop.catch_up
     caplog.set_level(logging.INFO, "mnemolog")
 
     async def held_back(sequencing):
         await may_replay.wait()
         return await catch_up(sequencing)
 
-    monkeypatch.setattr(Sequencing, "catch_up", held_back)
+    monkeypatch.setattr(SequencerLoop, "catch_up", held_back)
     shared = {"kafka": cluster.servers, "partitions": 2, "topic_prefix": cluster.prefix, "handover_seconds": 600}
     old, new = (create_role(Settings(data=tmp_path / name, **shared), Watch()) for name in ("old", "new"))
 

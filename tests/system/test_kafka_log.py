@@ -34,7 +34,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_records import headers_of
 from mnemolog.workers.log.sqlite import SqliteLog, connect
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from tests import wishes
 from tests.brokers import Kafka
@@ -166,7 +166,7 @@ async def test_the_same_commands_give_the_same_bytes_on_kafka_and_on_sqlite(
     assert sum(isinstance(o.result, Accepted) and o.result.repeated for o in outcomes) == 1
     log, state = Fed(tmp_path / "m.db", lambda: 0), connect(tmp_path / "state.db", durable=False)
     log.fed = [replace(record, offset=n) for n, record in enumerate(recorded)]
-    sequencing = Sequencing(log, lambda: SqliteSnapshot(state, RULES), RULES)
+    sequencing = SequencerLoop(log, lambda: SqliteSnapshot(state, RULES), RULES)
     await sequencing.start()
     embedded: dict[str, FactRecord] = {}
     while (transaction := await sequencing.step()) is not None:

@@ -34,7 +34,7 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.workers.log import sqlite
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from tests.simulation import invariants
 
@@ -72,7 +72,7 @@ class Machine:
         assert forcing == FULL, "a commit is not forced to disk"
         self.store = SqliteStore(folder.connection)
         self._state = folder.connection()
-        self.sequencing = Sequencing(self.log, lambda: SqliteSnapshot(self._state, Rules()), Rules())
+        self.sequencing = SequencerLoop(self.log, lambda: SqliteSnapshot(self._state, Rules()), Rules())
         self.projector = Projector(self.log, self.store)
 
     async def work(self, dice: random.Random) -> None:

@@ -17,7 +17,7 @@ from qdrant_client import AsyncQdrantClient
 
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.projector import Projector
-from mnemolog.projections.qdrant_index.client import Collection, connect, counting, drop_others
+from mnemolog.projections.qdrant_index.client import Collection, connect, drop_others, resolve_alias
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.qdrant_index.migration import IndexedModel, Migration
 from mnemolog.projections.vectors.indexer import Indexer, Room
@@ -208,7 +208,7 @@ async def test_a_migration_goes_on_after_a_kill_and_leaves_the_old_index_right_u
         new = Collection(here.where.app, Other.model, 32)
         with pytest.raises(KilledError):
             await migration(here, Other(), killed).run()
-        assert await counting(here.client, new) == here.where.name
+        assert await resolve_alias(here.client, new) == here.where.name
         begun = [await QdrantVectors(here.client, new).checkpoint(partition) for partition in range(N)]
         assert any(begun)
         await here.more(20)
@@ -218,7 +218,7 @@ async def test_a_migration_goes_on_after_a_kill_and_leaves_the_old_index_right_u
         assert done.moved
         assert done.compared.asked > 0
         assert done.compared.found >= (done.compared.found_before or 0) > 0
-        assert await counting(here.client, new) == new.name
+        assert await resolve_alias(here.client, new) == new.name
         await here.settled()
         assert await qdrants.versions(here.client, new) == await qdrants.versions(here.client, here.where)
         assert await drop_others(here.client, new) == [here.where.name]
@@ -241,10 +241,10 @@ async def test_a_model_that_finds_less_does_not_take_over_by_itself() -> None:
         refused = await migration(here, Blind(), lambda *_: None).run()
         assert not refused.moved
         assert refused.compared.found < (refused.compared.found_before or 0)
-        assert await counting(here.client, new) == here.where.name
+        assert await resolve_alias(here.client, new) == here.where.name
         accepted = await migration(here, Blind(), lambda *_: None).run(accept=True)
         assert accepted.moved
-        assert await counting(here.client, new) == new.name
+        assert await resolve_alias(here.client, new) == new.name
 
 
 class KilledError(BaseException):

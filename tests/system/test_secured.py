@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from aiokafka import AIOKafkaConsumer
 
-from mnemolog.cli.audit.proof import _produced
+from mnemolog.cli.audit.proof import _produce_document
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted
@@ -166,7 +166,7 @@ def test_signed_heads_go_to_a_secured_kafka(secured: Secured, cluster: Cluster, 
     """The audit worker's producer logs in like every other client."""
     place = f"kafka://{cluster.servers}/{cluster.topic('memory.dead-letters')}"
     options = kafka_options(settings(secured))
-    asyncio.run(_produced(place, b"a head", options))
+    asyncio.run(_produce_document(place, b"a head", options))
 
     async def read() -> bytes:
         topic = cluster.topic("memory.dead-letters")

@@ -14,7 +14,7 @@ from mnemolog.domain.values.records import CommandRecord, FactRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
@@ -48,8 +48,8 @@ class Pipeline:
         for sequencing in self.sequencings:
             asyncio.run(sequencing.start())
 
-    def _sequencing(self, partition: int) -> Sequencing:
-        return Sequencing(self.log, lambda: self.snapshots[partition], Rules(), partition, self.partitions)
+    def _sequencing(self, partition: int) -> SequencerLoop:
+        return SequencerLoop(self.log, lambda: self.snapshots[partition], Rules(), partition, self.partitions)
 
     def say(self, *commands: Command, tenant: str = "acme") -> str:
         """Have commands decided, which must all be accepted; return the id that is new with the last."""

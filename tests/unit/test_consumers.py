@@ -22,7 +22,7 @@ def test_an_erasure_names_what_the_changes_named():
     assert (second.tenant, second.version) == ("acme", 2)
     erasure, tombstone = decode_all(partition.run(wishes.delete_message(second.id)))
     assert (erasure.ids, erasure.keys, tombstone) == ((second.id,), (second.key,), Tombstone(second.key))
-    assert decode_all(partition.sequencer.marked()) == [None]
+    assert decode_all(partition.sequencer.make_control_transaction()) == [None]
 
 
 def test_a_newer_type_is_passed_on_and_a_foreign_record_is_refused():

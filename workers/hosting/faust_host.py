@@ -62,7 +62,7 @@ class _Worker(faust.Worker):
         """Keep asyncio's configuration."""
 
 
-class _Ending:
+class _ExitWatchdog:
     """Ends the process if it does not end by itself in time."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, seconds: float) -> None:
@@ -83,12 +83,12 @@ class _Ending:
         os._exit(1)
 
 
-class _Hosting(Service):
+class _HostedService(Service):
     """One hosted object as a supervised service."""
 
     abstract = False
 
-    def __init__(self, hosted: Hosted, ending: _Ending, **options: Any) -> None:
+    def __init__(self, hosted: Hosted, ending: _ExitWatchdog, **options: Any) -> None:
         self._hosted = hosted
         self._ending = ending
         super().__init__(**options)
@@ -116,7 +116,7 @@ def host(name: str, hosted: Sequence[Hosted], data: Path, patience: float = PATI
     After the signal or failure, the process ends within `patience` seconds.
     """
     app = _App(name, broker="kafka://none", datadir=str(data), web_enabled=False, store="memory://", loghandlers=[])
-    ending = _Ending(app.loop, patience)
-    worker = _Worker(app, *(_Hosting(one, ending) for one in hosted), redirect_stdouts=False, quiet=True)
+    ending = _ExitWatchdog(app.loop, patience)
+    worker = _Worker(app, *(_HostedService(one, ending) for one in hosted), redirect_stdouts=False, quiet=True)
     worker.spinner = None  # it would write control characters to the log
     worker.execute_from_commandline()

@@ -63,7 +63,7 @@ async def wait_forwarded(cluster: Cluster, seconds: float) -> None:
 async def _fetch_ends(cluster: Cluster) -> dict[int, int]:
     """Return the ends of the partitions that are not empty. Acknowledged records may lie behind an open transaction."""
     partitions = [TopicPartition(cluster.topic(INBOX), number) for number in range(cluster.partitions)]
-    consumer = await cluster.started(cluster.consumer(isolation="read_uncommitted"))
+    consumer = await cluster.start_client(cluster.consumer(isolation="read_uncommitted"))
     try:
         ends, starts = await consumer.end_offsets(partitions), await consumer.beginning_offsets(partitions)
     finally:

@@ -46,9 +46,9 @@ async def open_router(cluster: Cluster, partition: int, rules: Rules, encode: En
     """Provide a router at its committed offset. After Unavailable, open another: it may have sent half a batch."""
     try:
         async with AsyncExitStack() as stack:
-            offsets = await cluster.started(cluster.consumer(group=GROUP))
+            offsets = await cluster.start_client(cluster.consumer(group=GROUP))
             stack.push_async_callback(let_go, offsets.stop)
-            producer = await cluster.started(cluster.producer())
+            producer = await cluster.start_client(cluster.producer())
             stack.push_async_callback(let_go, producer.stop)
             router = Router(cluster, partition, rules, encode, offsets, producer)
             stack.push_async_callback(router.close)

@@ -197,14 +197,14 @@ class KafkaLog:
         """Return the shared client that asks for offsets; connect it if necessary."""
         async with self._opening:
             if self._asking is None:
-                self._asking = await self._cluster.started(self._cluster.consumer())
+                self._asking = await self._cluster.start_client(self._cluster.consumer())
             return self._asking
 
     async def _producer(self) -> AIOKafkaProducer:
         """Return the shared client that appends commands; connect it if necessary."""
         async with self._opening:
             if self._appending is None:
-                self._appending = await self._cluster.started(self._cluster.producer())
+                self._appending = await self._cluster.start_client(self._cluster.producer())
             return self._appending
 
     async def _drop(self, producer: AIOKafkaProducer) -> None:

@@ -56,7 +56,7 @@ class Cluster:
         """Prepare the client library."""
         patch_aiokafka()
 
-    def following(self) -> Cluster:
+    def for_followers(self) -> Cluster:
         """Return the settings for clients that follow topics all the time: long waits let them idle.
 
         An idle worker reports this often that it is up to date, which alerts rely on.
@@ -120,7 +120,7 @@ class Cluster:
         """Return a client that asks for topics and their settings."""
         return with_timeout(AIOKafkaAdminClient(bootstrap_servers=self.known, **self.options))
 
-    async def started(self, client: _Client) -> _Client:
+    async def start_client(self, client: _Client) -> _Client:
         """Start a client and remember the brokers that it knows; close it if that fails."""
         try:
             await client.start()

@@ -20,7 +20,7 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
     partitions = [TopicPartition(cluster.topic(topic), number) for number in range(cluster.partitions)]
     consumer = cluster.consumer(isolation="read_uncommitted")
     try:
-        await cluster.started(consumer)
+        await cluster.start_client(consumer)
         starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
         if until is not None:
             later = await consumer.offsets_for_times(dict.fromkeys(partitions, until // 1_000 + 1))

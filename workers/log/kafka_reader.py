@@ -88,7 +88,7 @@ class Reader:
 
     async def _open(self) -> AIOKafkaConsumer:
         if self._consumer is None:
-            consumer = await self._cluster.started(self._cluster.consumer())
+            consumer = await self._cluster.start_client(self._cluster.consumer())
             consumer.assign([self._at])
             self._consumer = consumer
         return self._consumer

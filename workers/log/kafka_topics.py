@@ -38,7 +38,7 @@ class ExistingTopic:
     settings: Mapping[str, str]
 
 
-async def found(admin: AIOKafkaAdminClient, names: Sequence[str]) -> dict[str, ExistingTopic]:
+async def describe_topics(admin: AIOKafkaAdminClient, names: Sequence[str]) -> dict[str, ExistingTopic]:
     """Return those of these topics that exist and that we may see, by name."""
     described = [topic for topic in await admin.describe_topics() if topic["topic"] in names]
     for topic in described:
@@ -53,10 +53,10 @@ async def found(admin: AIOKafkaAdminClient, names: Sequence[str]) -> dict[str, E
                 continue
             _raise(code)
             settings[name] = {entry[0]: entry[1] for entry in entries}
-    return {topic["topic"]: _found(topic, settings.get(topic["topic"], {})) for topic in described}
+    return {topic["topic"]: _parse_topic(topic, settings.get(topic["topic"], {})) for topic in described}
 
 
-def _found(topic: Mapping[str, Any], settings: Mapping[str, str]) -> ExistingTopic:
+def _parse_topic(topic: Mapping[str, Any], settings: Mapping[str, str]) -> ExistingTopic:
     partitions = topic["partitions"]
     return ExistingTopic(topic["topic"], len(partitions), min(len(p["replicas"]) for p in partitions), settings)
 
@@ -80,7 +80,7 @@ async def fetch_topics(cluster: Cluster, needed: Iterable[str]) -> dict[str, Exi
     admin = cluster.admin()
     try:
         await admin.start()
-        return await found(admin, [cluster.topic(name) for name in needed])
+        return await describe_topics(admin, [cluster.topic(name) for name in needed])
     except KafkaError as error:
         message = f"Kafka at {cluster.servers} cannot be asked for its topics: {error!r}"
         raise Unavailable(message) from error

@@ -93,17 +93,17 @@ class Writer:
                 f"this process is not the sequencer of partition {self._partition}, or its last transaction failed"
             )
             raise Fenced(message)
-        batches = [(topic, batch) for topic, part in records.items() for batch in _packed(producer, part)]
+        batches = [(topic, batch) for topic, part in records.items() for batch in _pack_batches(producer, part)]
         try:
             await producer.begin_transaction()
             following = await self._send(producer, batches)
             await producer.commit_transaction()
         except BaseException as error:
-            told = _told(producer)
+            told = _get_broker_error(producer)
             await asyncio.shield(self._give_up(producer))
             if not isinstance(error, Exception):
                 raise
-            if _fenced(error) or _fenced(told):
+            if _is_fenced(error) or _is_fenced(told):
                 message = f"another process is the sequencer of partition {self._partition} now"
                 raise Fenced(message) from (told or error)
             if isinstance(error, _REFUSALS):
@@ -139,10 +139,10 @@ class Writer:
         self._producer = None
         await let_go(producer.abort_transaction)
         await let_go(producer.stop)
-        _told(producer)  # retrieve the error, or asyncio would log it later
+        _get_broker_error(producer)  # retrieve the error, or asyncio would log it later
 
 
-def _told(producer: AIOKafkaProducer) -> BaseException | None:
+def _get_broker_error(producer: AIOKafkaProducer) -> BaseException | None:
     """Return the error that the broker gave for the producer's transaction, or None.
 
     After a failure in the background, the next call of the producer says only that it cannot be made.
@@ -151,14 +151,14 @@ def _told(producer: AIOKafkaProducer) -> BaseException | None:
     return waiter.exception() if waiter is not None and waiter.done() and not waiter.cancelled() else None
 
 
-def _fenced(error: BaseException | None) -> bool:
+def _is_fenced(error: BaseException | None) -> bool:
     """Return whether the broker has fenced the producer. The client may have wrapped that error."""
     while error is not None and not isinstance(error, _FENCES):
         error = error.__cause__
     return error is not None
 
 
-def _packed(producer: AIOKafkaProducer, records: Sequence[Produced]) -> list[BatchBuilder]:
+def _pack_batches(producer: AIOKafkaProducer, records: Sequence[Produced]) -> list[BatchBuilder]:
     """Pack records into batches, in order. A single large record may exceed the normal size of a batch."""
     batches: list[BatchBuilder] = []
     for key, value, headers in records:

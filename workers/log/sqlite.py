@@ -77,7 +77,7 @@ def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connec
         raise
     except sqlite3.DatabaseError as error:
         database.close()
-        raise damaged(path, error) from error
+        raise corruption_error(path, error) from error
     if not 0 <= version <= FORMAT:
         database.close()
         message = f"{path} has format {version}; this version of mnemolog reads up to format {FORMAT}"
@@ -85,13 +85,13 @@ def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connec
     return database
 
 
-def damaged(path: Path, error: object) -> Corrupt:
+def corruption_error(path: Path, error: object) -> Corrupt:
     """Return the error for a file that SQLite cannot read."""
     return Corrupt(f"{path} cannot be read as a mnemolog database ({error}); restore it from a backup")
 
 
 @contextmanager
-def telling(what: str) -> Iterator[None]:
+def translate_errors(what: str) -> Iterator[None]:
     """Turn SQLite's operational errors (locked, read-only, full) into Unavailable; `what` names the file."""
     try:
         yield
@@ -231,7 +231,7 @@ class SqliteLog:
             self._rows = 0
             self._shorten_log()
         # Usually they are read next, by the views: keep them, which saves a query.
-        self._head, self._tail = (), _left(transaction, end)
+        self._head, self._tail = (), _list_written_facts(transaction, end)
         return end
 
     async def expire(self, commands_before: int, outcomes_before: int, seconds: float = math.inf) -> bool:
@@ -282,7 +282,7 @@ class SqliteLog:
 
     async def copies(self) -> bool:
         """Return whether pages may contain copies of rows that were erased since the file was last rewritten."""
-        return sqlite_scrub.left(self._quick)
+        return sqlite_scrub.needs_rewrite(self._quick)
 
     @property
     def small(self) -> bool:
@@ -363,7 +363,7 @@ def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> 
     many(dead, [(letter.key, letter.reason, now) for letter in transaction.dead_letters])
 
 
-def _left(transaction: Transaction, end: int) -> Sequence[FactRecord]:
+def _list_written_facts(transaction: Transaction, end: int) -> Sequence[FactRecord]:
     """Return the fact records that a transaction left in the file before offset `end`, as `_write` ordered them."""
     records = [*transaction.facts, *(FactRecord(key, {}, None) for key in transaction.tombstones)]
     if transaction.control:

@@ -109,7 +109,7 @@ class CheckpointThread:
             )
         self._thread.start()
 
-    def committed(self, rows: int, erased: int = 0) -> None:
+    def record_commit(self, rows: int, erased: int = 0) -> None:
         """Report a commit that has written `rows` rows and erased `erased` others."""
         self._rows += rows + _ANYWHERE * erased
         if self._rows >= _EVERY:

@@ -30,7 +30,7 @@ DATABASE, VECTORS = "database", "vectors"
 _BYTES_A_SECOND = 40_000_000
 
 
-def left(database: sqlite3.Connection) -> bool:
+def needs_rewrite(database: sqlite3.Connection) -> bool:
     """Return whether rows have been erased since the file was last rewritten."""
     (differs,) = database.execute("SELECT erased != blanked FROM slack").fetchone()
     return bool(differs or list_unscrubbed(database, DATABASE, 1))

@@ -39,8 +39,8 @@ def proposals(
 
 def _proposal(state: State, name: str, limit: int, secret: bytes) -> Envelope:
     identifier = own_id(name)
-    lowest = state.written(name, None, 1)
-    owned = state.owned(_owner(state, name), 1)
+    lowest = state.list_facts(name, None, 1)
+    owned = state.list_owned(_owner(state, name), 1)
     first = (lowest[0].version if lowest else -1, owned[0].ordinal if owned else -1)
     command = EraseRange(target=EraseTarget(kind=_kind(name), id=identifier, limit=limit))
     return Envelope(

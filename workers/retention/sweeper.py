@@ -28,7 +28,7 @@ from mnemolog.domain.codec import Envelope
 from mnemolog.domain.erasure.ranges import EraseRange, EraseTarget
 from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.ports.retention import Category, Due, DueRecord, DueTimer, Hidden, Policy
-from mnemolog.domain.ports.usage import Usage, UsageWanted, ended_before
+from mnemolog.domain.ports.usage import Usage, UsageFilter, ended_before
 from mnemolog.domain.values.ids import proposal_id, slot_in
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.rules import Rules
@@ -200,7 +200,7 @@ class Retention:
 
     async def _erase_hidden(self, partition: int, cutoff: int, report: RetentionReport) -> None:
         async def page(skip: int, limit: int) -> _Page[Hidden]:
-            found = await self._due.hidden(partition, cutoff, skip, limit)
+            found = await self._due.list_hidden(partition, cutoff, skip, limit)
             return _Page(found, lambda hidden: self._erasure(hidden, cutoff))
 
         await self._each(page, lambda hidden: (hidden.tenant, f"erased {hidden.kind}"), report)
@@ -258,7 +258,7 @@ class Retention:
                 # If nothing new follows, and now and then, wait for all outcomes to see what stays in the index.
                 keep = _AT_ONCE - 1 if fresh and len(before) < _LOOK_AFTER else 0
                 while len(flying) > keep:
-                    await self._landed(flying.popleft(), whose, report)
+                    await self._await_outcomes(flying.popleft(), whose, report)
         finally:
             for flight in flying:
                 flight.outcomes.cancel()
@@ -269,7 +269,9 @@ class Retention:
         proposed = self._propose([envelope for _, envelope in fresh])
         return _Flight([thing for thing, _ in fresh], asyncio.ensure_future(proposed))
 
-    async def _landed(self, flight: _Flight[T], whose: Callable[[T], tuple[str, str]], report: RetentionReport) -> None:
+    async def _await_outcomes(
+        self, flight: _Flight[T], whose: Callable[[T], tuple[str, str]], report: RetentionReport
+    ) -> None:
         """Wait for the outcomes of a batch and count them."""
         for thing, outcome in zip(flight.things, await flight.outcomes, strict=True):
             report.add(*whose(thing), outcome)
@@ -301,11 +303,11 @@ def cutoff_of(policy: Policy, category: Category, as_of: int) -> int | None:
     return None if days is None else max(0, as_of - days * DAY)
 
 
-def usage_due(policy: Policy, as_of: int) -> UsageWanted | None:
+def usage_due(policy: Policy, as_of: int) -> UsageFilter | None:
     """Return which usage records a tenant's policy does not keep, or None if it keeps all.
 
     A record whose hour has not ended waits for the next sweep.
     """
     if policy.usage is None:
         return None
-    return UsageWanted(policy.tenant, before=min(max(0, as_of - policy.usage * DAY), ended_before(as_of)))
+    return UsageFilter(policy.tenant, before=min(max(0, as_of - policy.usage * DAY), ended_before(as_of)))

@@ -38,7 +38,7 @@ from mnemolog.domain.values.records import (
     OutcomeRecord,
     Position,
     Transaction,
-    named,
+    identify_commands,
 )
 from mnemolog.domain.values.rules import WORK_LIMIT, Rules
 from mnemolog.domain.values.streams import fact_key, kind_of, stream
@@ -79,7 +79,7 @@ class Sequencer:
             dead_letters=tuple(batch.dead_letters),
         )
 
-    def marked(self) -> Transaction:
+    def make_control_transaction(self) -> Transaction:
         """Return a transaction with nothing but the control record, which says up to where commands are decided."""
         return Transaction(self.state.position, self.state.last_command, control=True)
 
@@ -87,7 +87,7 @@ class Sequencer:
         state = self.state
         source = Position(state.position.epoch, record.offset)
         seen = state.position
-        result = self._decided(record, read, source, batch)
+        result = self._decide_record(record, read, source, batch)
         state.position = Position(source.epoch, record.offset + 1)
         state.last_command = record.headers.get("ce_id", "")
         if _escapes_erasure(read, refused=isinstance(result, Rejected)):
@@ -111,7 +111,7 @@ class Sequencer:
                 batch.dead_letters.append(_dead(self._partition, source, f"{result.reason}: {result.detail}"))
         batch.outcomes.append(encode_outcome(Outcome(state.last_command, result, seen, source)))
 
-    def _decided(
+    def _decide_record(
         self, record: CommandRecord, read: Envelope | Exception, source: Position, batch: _Batch
     ) -> list[tuple[Fact, FactRecord]] | Accepted | Rejected | None:
         """Decide one record. Return None if it names no command id, so that no outcome can be addressed."""
@@ -206,7 +206,7 @@ def _foresee(state: State, records: Sequence[CommandRecord], envelopes: Iterable
        memory has few facts. Sessions and spaces have many, but their facts are read in ranges anyway.
     """
     erased = {name: envelope.slot for envelope in envelopes for name in _erased_memories(state, envelope)}
-    state.expect(named(records), erased)
+    state.expect(identify_commands(records), erased)
 
 
 def _erased_memories(state: State, envelope: Envelope) -> Iterator[str]:
@@ -218,5 +218,5 @@ def _erased_memories(state: State, envelope: Envelope) -> Iterator[str]:
         case EraseRange(target=target) if target.kind == "owner":
             found = state.stream(stream(envelope.tenant, "owner", target.id))
             if found and isinstance(found.body, OwnerState):
-                rows = state.owned(found.body.owner, ranges.room(target))
+                rows = state.list_owned(found.body.owner, ranges.room(target))
                 yield from (row.stream for row in rows if kind_of(row.stream) == "memory")

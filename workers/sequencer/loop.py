@@ -33,7 +33,7 @@ Replayed = Callable[[int, int], None]
 """Called with the next fact offset and the end, to show the progress of a replay."""
 
 
-class Sequencing:
+class SequencerLoop:
     """Sequences one partition; used by one task."""
 
     def __init__(  # noqa: PLR0913 -- built in one place, by name
@@ -68,14 +68,14 @@ class Sequencing:
     @property
     def state(self) -> State:
         """The state, after `start`."""
-        return self._running().state
+        return self._require_sequencer().state
 
     @property
     def settled(self) -> bool:
         """Whether the state contains only committed facts. It is False before `start` and during a transaction."""
         return self._sequencer is not None
 
-    def _running(self) -> Sequencer:
+    def _require_sequencer(self) -> Sequencer:
         if self._sequencer is None:
             message = "the sequencer has not been started, or its last transaction failed"
             raise RuntimeError(message)
@@ -135,7 +135,7 @@ class Sequencing:
     async def mark(self) -> None:
         """Write only the control record. Kafka never compacts a partition to which nothing is appended."""
         await self._pass_holes()
-        await self._commit((), Sequencer.marked)
+        await self._commit((), Sequencer.make_control_transaction)
 
     async def settle(self) -> None:
         """Move the stored position to the end of the command log, if only markers lie between.
@@ -144,7 +144,7 @@ class Sequencing:
         marker would look as if commands were lost.
         """
         if await self._pass_holes():
-            await self._commit((), Sequencer.marked)
+            await self._commit((), Sequencer.make_control_transaction)
 
     async def _pass_holes(self) -> bool:
         """Move the position to the end of the command log if no command lies between; return whether it moved."""
@@ -159,7 +159,7 @@ class Sequencing:
         return await self._commit(taken, lambda sequencer: sequencer.sequence(taken))
 
     async def _commit(self, taken: Sequence[CommandRecord], decided: Callable[[Sequencer], Transaction]) -> Transaction:
-        sequencer, state = self._running(), self.state
+        sequencer, state = self._require_sequencer(), self.state
         self._sequencer = None  # restored after the commit: after any error, only `start` helps
         transaction = decided(sequencer)
         begun = time.monotonic()

@@ -13,7 +13,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable
-from mnemolog.workers.log.sqlite import connect, telling
+from mnemolog.workers.log.sqlite import connect, translate_errors
 
 _log = logging.getLogger(__name__)
 _UNUSED_SECONDS = 6 * 3_600
@@ -33,7 +33,7 @@ class SnapshotFolder:
         except OSError as error:
             message = f"the data folder {self._path} cannot be written: {error.strerror}; choose another with --data"
             raise Unavailable(message) from error
-        return opened(self._path / f"{self._prefix}{partition}.db")
+        return open_snapshot(self._path / f"{self._prefix}{partition}.db")
 
     def list_sizes(self) -> dict[int, int]:
         """Return the bytes of each partition's file; nothing if the folder cannot be read."""
@@ -58,9 +58,9 @@ class SnapshotFolder:
         return {int(match[1]): file for file in self._path.glob("*.db") if (match := name.fullmatch(file.name))}
 
 
-def opened(file: Path) -> sqlite3.Connection:
+def open_snapshot(file: Path) -> sqlite3.Connection:
     """Open or create the snapshot file of a partition. A damaged one is deleted. Raises Unavailable."""
-    with telling(f"the snapshot {file}"):
+    with translate_errors(f"the snapshot {file}"):
         damage = _damage(file)
         if damage:
             _log.warning("the snapshot %s is deleted, and all facts are replayed: %s", file, damage)

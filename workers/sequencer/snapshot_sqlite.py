@@ -46,8 +46,8 @@ from mnemolog.domain.aggregates.state import (
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.records import START, Position
 from mnemolog.domain.values.rules import Rules
-from mnemolog.workers.log.sqlite import all_or_nothing, telling
-from mnemolog.workers.sequencer.state import Loaded
+from mnemolog.workers.log.sqlite import all_or_nothing, translate_errors
+from mnemolog.workers.sequencer.state import LoadedStream
 
 VERSION = 1
 """Raise it when existing facts fold to another state than before. Every partition is then replayed once."""
@@ -91,7 +91,7 @@ _TABLES = ("meta", "slots", "streams", "keys", "groups", "tokens", "window", "wr
 _SAVE_AGAIN = 5.0
 """Seconds until a failed save is tried again, if it can wait."""
 _Asked = TypeVar("_Asked")
-_telling = partial(telling, "the sequencer's snapshot")
+_telling = partial(translate_errors, "the sequencer's snapshot")
 _STREAM = "(SELECT id FROM state_streams WHERE name = ?)"
 _NUMBER_OR_NAME = "coalesce((SELECT id FROM state_streams WHERE name = ?{0}), ?{0})"
 """A stream in a row for each message: its number is much shorter."""
@@ -104,7 +104,7 @@ def fingerprint() -> bytes:
     return hashlib.sha256(repr((VERSION, _SCHEMA, [getattr(row, "_fields", ()) for row in rows])).encode()).digest()
 
 
-def _raised(error: Unavailable) -> None:
+def _raise_error(error: Unavailable) -> None:
     """Raise the error. With the log in the same file, a disk that does not store the state stores no facts either."""
     raise error
 
@@ -113,7 +113,7 @@ class SqliteSnapshot:
     """Keeps a state in the tables `state_*` of a database, which may contain others."""
 
     def __init__(
-        self, database: sqlite3.Connection, rules: Rules, unsaved: Callable[[Unavailable], None] = _raised
+        self, database: sqlite3.Connection, rules: Rules, unsaved: Callable[[Unavailable], None] = _raise_error
     ) -> None:
         """Open the tables, and clear them if they have another format.
 
@@ -238,7 +238,7 @@ class SqliteSnapshot:
         rows = self._rows("SELECT slot, ordinal, last FROM state_slots")
         return {slot: Slot(ordinal, last) for slot, ordinal, last in rows}
 
-    def erasing(self) -> set[str]:
+    def list_erasing(self) -> set[str]:
         """Return the streams that wait for the eraser."""
         return {name for (name,) in self._rows("SELECT stream FROM state_erasing")}
 
@@ -279,19 +279,19 @@ class SqliteSnapshot:
                 found[slot, command] = _acceptance(ordinal, row)
         return found
 
-    def loaded(self, names: Sequence[str]) -> dict[str, Loaded]:
+    def load_streams(self, names: Sequence[str]) -> dict[str, LoadedStream]:
         """Return the existing ones of these streams, with all their facts that are not erased.
 
         Streams with too many facts to read at once are left out.
         """
-        found: dict[str, Loaded] = {}
+        found: dict[str, LoadedStream] = {}
         for some in _lots(names):
             written: dict[str, list[Written]] = {}
             rows = self._rows(_LOADED % _marks(some), *some, _ROWS)
             for name, raw, version, *fact in rows:
                 if name not in written:
                     written[name] = []
-                    found[name] = Loaded(_unpack_stream(raw), written[name])
+                    found[name] = LoadedStream(_unpack_stream(raw), written[name])
                 if version is not None:
                     written[name].append(Written(version, *fact))
             if len(rows) == _ROWS:
@@ -303,7 +303,7 @@ class SqliteSnapshot:
         sql = "SELECT ordinal, command FROM state_window WHERE slot = ? ORDER BY ordinal DESC LIMIT ?"
         return self._rows(sql, slot, size)
 
-    def written(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:
+    def list_facts(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:
         """Return the first facts of a stream after version `above` that are not erased."""
         where = f"{_WRITTEN} WHERE stream = {_STREAM} AND version > ?"
         if subject is None:
@@ -317,7 +317,7 @@ class SqliteSnapshot:
         sql = f"{_WRITTEN} WHERE stream = {_STREAM} AND version = ?"
         return [Written(*row) for version in versions for row in self._rows(sql, stream, version)]
 
-    def owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:
+    def list_owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:
         """Return the first things of an owner after ordinal `above`."""
         sql = (
             "SELECT ordinal, coalesce(name, stream), subject FROM state_owned LEFT JOIN state_streams ON id = stream"

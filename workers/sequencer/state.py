@@ -23,7 +23,7 @@ _NONE: Mapping[str, int] = {}
 _Row = TypeVar("_Row", Written, Owned)
 
 
-class Loaded(NamedTuple):
+class LoadedStream(NamedTuple):
     """A saved stream, and all of its facts that are not erased, by version."""
 
     stream: Stream
@@ -49,7 +49,7 @@ class Snapshot(Protocol):
         """Return the counters of every slot."""
         ...
 
-    def erasing(self) -> set[str]:
+    def list_erasing(self) -> set[str]:
         """Return the streams that wait for the eraser."""
         ...
 
@@ -77,7 +77,7 @@ class Snapshot(Protocol):
         """Return the existing acceptances of these commands, each given with its slot."""
         ...
 
-    def loaded(self, names: Sequence[str]) -> dict[str, Loaded]:
+    def load_streams(self, names: Sequence[str]) -> dict[str, LoadedStream]:
         """Return the existing ones of these streams, with all their facts that are not erased.
 
         Streams with too many facts to read at once may be left out.
@@ -88,7 +88,7 @@ class Snapshot(Protocol):
         """Return (ordinal, command id) of the newest acceptances of a slot, newest first."""
         ...
 
-    def written(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:
+    def list_facts(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:
         """Return the first facts of a stream after version `above` that are not erased."""
         ...
 
@@ -96,7 +96,7 @@ class Snapshot(Protocol):
         """Return the facts of a stream that have these versions and are not erased."""
         ...
 
-    def owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:
+    def list_owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:
         """Return the first things of an owner after ordinal `above`."""
         ...
 
@@ -115,7 +115,7 @@ class State:
         key, self.offset, self.position, self.last_command = snapshot.start()
         self._keyed = keyed_sha256(key)
         self._slots = snapshot.slots()
-        self.erasing = snapshot.erasing()
+        self.erasing = snapshot.list_erasing()
         self._hot: dict[str, Stream | None] = {}
         self._new = empty_delta()
         self._new_written: dict[str, dict[int, Written | None]] = {}
@@ -140,7 +140,7 @@ class State:
             return
         if len(self._hot) >= _HOT_STREAMS:
             self._hot.clear()
-        for name, (found, written) in self._snapshot.loaded(list(erased)).items():
+        for name, (found, written) in self._snapshot.load_streams(list(erased)).items():
             self._hot[name] = found
             self._whole[name] = written
         brought = [(erased[name], row.command) for name, written in self._whole.items() for row in written]
@@ -207,16 +207,16 @@ class State:
         clean = (ordinal for ordinal, command in saved if command not in fresh)
         return sorted((*fresh.values(), *clean), reverse=True)[:size]
 
-    def written(self, stream: str, subject: str | None, limit: int) -> Sequence[Written]:
+    def list_facts(self, stream: str, subject: str | None, limit: int) -> Sequence[Written]:
         """Return the first facts of a stream that are not erased; with `subject`, only those of one entry."""
         changed = self._new_written.get(stream, {})
         if not changed:
-            return self._saved(stream, subject, limit, -1)
+            return self._read_saved(stream, subject, limit, -1)
         clean = self._clean(
             (stream, subject),
             changed,
             limit,
-            lambda count, above: self._saved(stream, subject, count, above),
+            lambda count, above: self._read_saved(stream, subject, count, above),
         )
         fresh = (row for row in changed.values() if row and (subject is None or row.subject == subject))
         return sorted((*clean, *fresh), key=lambda row: row.version)[:limit]
@@ -232,14 +232,14 @@ class State:
             saved = [row for row in whole if row.version in clean]
         return [*(row for row in fresh if row), *saved]
 
-    def _saved(self, stream: str, subject: str | None, limit: int, above: int) -> Sequence[Written]:
+    def _read_saved(self, stream: str, subject: str | None, limit: int, above: int) -> Sequence[Written]:
         """Return facts from what `expect` loaded, or else from the snapshot."""
         whole = self._whole.get(stream)
         if whole is None:
-            return self._snapshot.written(stream, subject, limit, above)
+            return self._snapshot.list_facts(stream, subject, limit, above)
         return [row for row in whole if row.version > above and subject in {None, row.subject}][:limit]
 
-    def owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
+    def list_owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
         """Return the first things of an owner, by ordinal. An empty result is cached.
 
         Every change of a memory asks whether its owner is being erased, and the answer is nearly always no.
@@ -247,13 +247,13 @@ class State:
         changed = self._new_owned.get(owner, {})
         if not changed:
             return self._saved_owned(owner, limit)
-        clean = self._clean(owner, changed, limit, lambda count, above: self._snapshot.owned(owner, count, above))
+        clean = self._clean(owner, changed, limit, lambda count, above: self._snapshot.list_owned(owner, count, above))
         return sorted((*clean, *(row for row in changed.values() if row)), key=lambda row: row.ordinal)[:limit]
 
     def _saved_owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
         if owner in self._unowned:
             return []
-        saved = self._snapshot.owned(owner, limit)
+        saved = self._snapshot.list_owned(owner, limit)
         if not saved:
             if len(self._unowned) >= _HOT_STREAMS:
                 self._unowned.clear()

@@ -19,7 +19,7 @@ from aiokafka import AIOKafkaProducer, ConsumerRecord, TopicPartition
 from aiokafka.errors import KafkaError
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.usage import LastUse, UsageRecord, UsageWanted, decode_usage, encode_usage, in_order
+from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, decode_usage, encode_usage, in_order
 from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
 from mnemolog.domain.values.topics import USAGE
@@ -47,15 +47,15 @@ class KafkaUsage:
         """Store records; of those with the same key, the newest stays. Raises Unavailable."""
         await self._send([(self._partition(r.key), r.key.encode(), encode_usage(r)) for r in records])
 
-    async def records(self, wanted: UsageWanted, limit: int | None = None) -> Sequence[UsageRecord]:
+    async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first. Raises Unavailable."""
         return in_order(await self._find_records([wanted]), limit)
 
-    async def count(self, wanted: UsageWanted) -> int:
+    async def count(self, wanted: UsageFilter) -> int:
         """Return the number of matching records. Raises Unavailable."""
         return len(await self.records(wanted))
 
-    async def count_uncompacted(self, wanted: UsageWanted) -> Counter[int]:
+    async def count_uncompacted(self, wanted: UsageFilter) -> Counter[int]:
         """Count, by partition, the matching records that were removed but can still be read. Raises Unavailable."""
         found: dict[bytes, UsageRecord] = {}
         counts = Counter[int]()
@@ -68,7 +68,7 @@ class KafkaUsage:
             await self._read(partition, take)
         return counts
 
-    async def remove(self, *selections: UsageWanted) -> int:
+    async def remove(self, *selections: UsageFilter) -> int:
         """Write a null record for each matching record; return their number. Raises Unavailable."""
         gone = await self._find_records(selections)
         await self._send([(self._partition(record.key), record.key.encode(), None) for record in gone])
@@ -97,7 +97,7 @@ class KafkaUsage:
             await let_go(self._producer.stop)
             self._producer = None
 
-    async def _find_records(self, selections: Sequence[UsageWanted]) -> list[UsageRecord]:
+    async def _find_records(self, selections: Sequence[UsageFilter]) -> list[UsageRecord]:
         """Read each partition at most once, however many selections concern it."""
         found: dict[bytes, UsageRecord] = {}
         partitions = self._cluster.partitions
@@ -119,7 +119,7 @@ class KafkaUsage:
             return
         producer: AIOKafkaProducer | None = None
         try:
-            producer = await self._opened()
+            producer = await self._open_producer()
             sent = [await producer.send(self._topic, value, key=key, partition=at) for at, key, value in records]
             await asyncio.gather(*sent)
         except KafkaError as error:
@@ -134,10 +134,10 @@ class KafkaUsage:
             self._producer = None
             await let_go(producer.stop)
 
-    async def _opened(self) -> AIOKafkaProducer:
+    async def _open_producer(self) -> AIOKafkaProducer:
         async with self._opening:
             if self._producer is None:
-                self._producer = await self._cluster.started(self._cluster.producer())
+                self._producer = await self._cluster.start_client(self._cluster.producer())
             return self._producer
 
     async def _read(self, partition: int, take: Callable[[ConsumerRecord], None]) -> None:
@@ -165,7 +165,7 @@ class KafkaUsage:
             await let_go(consumer.stop)
 
 
-def _take_record(selections: Sequence[UsageWanted], found: dict[bytes, UsageRecord], read: ConsumerRecord) -> None:
+def _take_record(selections: Sequence[UsageFilter], found: dict[bytes, UsageRecord], read: ConsumerRecord) -> None:
     key, value = read.key, read.value
     if key is None or key == _MARK or key.startswith(_USE):
         return

@@ -14,8 +14,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from mnemolog.domain.ports.usage import LastUse, UsageRecord, UsageWanted, decode_usage, encode_usage
-from mnemolog.workers.log.sqlite import connect, damaged, telling
+from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, decode_usage, encode_usage
+from mnemolog.workers.log.sqlite import connect, corruption_error, translate_errors
 from mnemolog.workers.log.sqlite_scrub import ERASED
 from mnemolog.workers.log.sqlite_scrub import SCHEMA as _SLACK
 
@@ -43,7 +43,7 @@ class SqliteUsage:
     def __init__(self, path: Path) -> None:
         """Open or create the table."""
         self._path = path
-        with self._telling():
+        with self._translate_errors():
             self._database = connect(path, durable=False)
             self._database.executescript(_SCHEMA + _SLACK)
 
@@ -51,37 +51,37 @@ class SqliteUsage:
         """Store records; of those with the same key, the newest stays."""
         sql = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
         for start in range(0, len(records), _AT_ONCE):
-            with self._telling(), self._database as database:
+            with self._translate_errors(), self._database as database:
                 database.execute("BEGIN IMMEDIATE")
                 database.executemany(sql, map(_row, records[start : start + _AT_ONCE]))
             await asyncio.sleep(_BETWEEN)
 
-    async def records(self, wanted: UsageWanted, limit: int | None = None) -> Sequence[UsageRecord]:
+    async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first."""
         those, values = _those(wanted)
         sql = f"SELECT key, value FROM {those} ORDER BY first DESC, key DESC LIMIT ?"  # noqa: S608 -- ours
-        with self._telling():
+        with self._translate_errors():
             rows = self._database.execute(sql, (*values, -1 if limit is None else limit)).fetchall()
         return [decode_usage(*row) for row in reversed(rows)]
 
-    async def count(self, wanted: UsageWanted) -> int:
+    async def count(self, wanted: UsageFilter) -> int:
         """Return the number of matching records."""
         those, values = _those(wanted)
-        with self._telling():
+        with self._translate_errors():
             (count,) = self._database.execute(f"SELECT count(*) FROM {those}", values).fetchone()  # noqa: S608
         return int(count)
 
-    async def remove(self, *selections: UsageWanted) -> int:
+    async def remove(self, *selections: UsageFilter) -> int:
         """Delete the matching records; return their number."""
         return sum([await self._delete_records(wanted) for wanted in selections])
 
-    async def _delete_records(self, wanted: UsageWanted) -> int:
+    async def _delete_records(self, wanted: UsageFilter) -> int:
         """Delete a few at a time, so that others can write in between."""
         those, values = _those(wanted)
         sql = f"DELETE FROM usage WHERE key IN (SELECT key FROM {those} LIMIT {_AT_ONCE})"  # noqa: S608
         total = 0
         while True:
-            with self._telling(), self._database as database:
+            with self._translate_errors(), self._database as database:
                 database.execute("BEGIN IMMEDIATE")
                 gone = database.execute(sql, values).rowcount
                 if gone:
@@ -93,13 +93,13 @@ class SqliteUsage:
 
     async def write_uses(self, uses: Sequence[LastUse]) -> None:
         """Store when credentials were last used."""
-        with self._telling(), self._database as database:
+        with self._translate_errors(), self._database as database:
             database.execute("BEGIN IMMEDIATE")
             database.executemany("INSERT OR REPLACE INTO last_uses VALUES (?, ?, ?)", uses)
 
     async def uses(self) -> Sequence[LastUse]:
         """Return when each credential was last used."""
-        with self._telling():
+        with self._translate_errors():
             return [LastUse(*row) for row in self._database.execute("SELECT tenant, actor, at FROM last_uses")]
 
     async def close(self) -> None:
@@ -107,12 +107,12 @@ class SqliteUsage:
         self._database.close()
 
     @contextmanager
-    def _telling(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
-            with telling("the usage log"):
+            with translate_errors("the usage log"):
                 yield
         except sqlite3.DatabaseError as error:
-            raise damaged(self._path, error) from error
+            raise corruption_error(self._path, error) from error
 
 
 def _row(record: UsageRecord) -> tuple[object, ...]:
@@ -121,7 +121,7 @@ def _row(record: UsageRecord) -> tuple[object, ...]:
     return (record.key, *names, record.actor, encode_usage(record))
 
 
-def _those(wanted: UsageWanted) -> tuple[str, tuple[object, ...]]:
+def _those(wanted: UsageFilter) -> tuple[str, tuple[object, ...]]:
     """Return the table and condition that select records, as SQL, and the condition's values.
 
     For a stream or an owner it names the index to use: SQLite would prefer the one by time, and read all of the

@@ -24,7 +24,7 @@ from mnemolog.domain.erasure.owner import OwnerErased
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CommandRecord, FactRecord
-from mnemolog.domain.values.schema import sent
+from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.streams import fact_key, kind_of, own_id, stream, tenant_of
 from mnemolog.domain.values.times import from_text
 
@@ -43,7 +43,7 @@ class By:
     command: str
 
 
-class Hiding:
+class HidingReader:
     """A log reader that learns from every page it returns what is being erased."""
 
     def __init__(self, log: Facts) -> None:
@@ -145,7 +145,7 @@ class Hiding:
 class StillShown:
     """Tells which facts of a log are not being erased. It must be asked about all of them, in the log's order."""
 
-    def __init__(self, hiding: Hiding) -> None:
+    def __init__(self, hiding: HidingReader) -> None:
         """`hiding` must have read the log to its end."""
         self._hiding = hiding
         self._above: dict[str, Mapping[str, Any]] = {}
@@ -166,7 +166,7 @@ class StillShown:
 
 def _fields_of(fact: Fact) -> Mapping[str, Any]:
     """Return the fields of a fact that `Hiding.hides` looks at, and others."""
-    return sent(fact.payload) | {"ordinal": fact.ordinal}
+    return dump_given(fact.payload) | {"ordinal": fact.ordinal}
 
 
 def _below(hidden: tuple[int, By]) -> int:

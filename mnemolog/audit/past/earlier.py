@@ -9,15 +9,15 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
-from mnemolog.audit.log_reader import About, Facts, collected
-from mnemolog.audit.past.being_erased import Hiding
+from mnemolog.audit.log_reader import About, Facts, collect_records
+from mnemolog.audit.past.being_erased import HidingReader
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryUpdated
 from mnemolog.domain.aggregates.session import EventAppended, EventUpdated, SessionCreated, SessionUpdated
 from mnemolog.domain.aggregates.space import SpaceCreated, SpaceUpdated
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.audit import Earlier
 from mnemolog.domain.values.records import FactRecord
-from mnemolog.domain.values.schema import Json, sent
+from mnemolog.domain.values.schema import Json, dump_given
 from mnemolog.domain.values.streams import fact_key, own_id
 from mnemolog.domain.values.times import to_text
 
@@ -36,27 +36,29 @@ _COUNTED = {"version", "tokens"}
 
 async def earlier(log: Facts, partitions: Sequence[int], tenant: str, ids: Collection[str]) -> Earlier:
     """Return the replaced values of what has these ids, without what is being erased."""
-    of_tenant, mine, hiding = About(tenant=tenant), set(ids), Hiding(log)
+    of_tenant, mine, hiding = About(tenant=tenant), set(ids), HidingReader(log)
 
-    def wanted(record: FactRecord) -> bool:
+    def is_wanted(record: FactRecord) -> bool:
         return of_tenant.wants(record) and own_id(record.headers["stream"]) in mine
 
-    records = await collected(hiding, partitions, wanted)
+    records = await collect_records(hiding, partitions, is_wanted)
     await hiding.caught_up(partitions)
     found: Earlier = {}
-    for key, replaced in _replaced(records, hiding):
+    for key, replaced in _find_replaced_values(records, hiding):
         found.setdefault(key, []).append(replaced)
     return found
 
 
-def _replaced(records: Sequence[FactRecord], hiding: Hiding) -> Iterator[tuple[tuple[str, str], Json]]:
+def _find_replaced_values(
+    records: Sequence[FactRecord], hiding: HidingReader
+) -> Iterator[tuple[tuple[str, str], Json]]:
     facts = [decode_fact(record, linked=False) for record in records]
     hidden = hiding.among(facts)
     known: dict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
     for fact in sorted(facts, key=lambda fact: fact.ordinal):
         if not isinstance(fact.payload, _WRITTEN) or fact_key(fact.stream, fact.version) in hidden:
             continue
-        key, said = (own_id(fact.stream), fact.subject), sent(fact.payload)
+        key, said = (own_id(fact.stream), fact.subject), dump_given(fact.payload)
         before = known[key]
         changed = {name: before[name] for name in said.keys() & before.keys() - _COUNTED if before[name] != said[name]}
         before.update(said)

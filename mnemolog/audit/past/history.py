@@ -16,13 +16,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from mnemolog.audit.past.being_erased import By, Hiding
+from mnemolog.audit.past.being_erased import By, HidingReader
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased, Took
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import FactRecord
-from mnemolog.domain.values.schema import sent
+from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.streams import fact_key, own_id
 from mnemolog.domain.values.times import from_text, to_text
 
@@ -94,7 +94,7 @@ class HistoryEntry:
         return told
 
 
-def history(records: Iterable[FactRecord], hiding: Hiding | None = None) -> list[HistoryEntry]:
+def history(records: Iterable[FactRecord], hiding: HidingReader | None = None) -> list[HistoryEntry]:
     """Return the entries of these facts, and of the facts that they erased, ordered by slot and ordinal.
 
     What `hiding` reports as being erased is shown as erased. Raises Malformed for a fact of an unknown type.
@@ -113,11 +113,11 @@ def history(records: Iterable[FactRecord], hiding: Hiding | None = None) -> list
         if isinstance(fact.payload, Erased):
             by = By(fact.time, fact.actor, fact.command)
             took = fact.payload.took
-            entries += [_gone(fact, one, by) for one in took if (fact.stream, one.version) not in there]
+            entries += [_make_erased_entry(fact, one, by) for one in took if (fact.stream, one.version) not in there]
     return sorted(entries, key=lambda entry: (entry.slot, entry.ordinal))
 
 
-def owned(records: Sequence[FactRecord], agent: str, invoker: str) -> tuple[list[FactRecord], int]:
+def select_owned_facts(records: Sequence[FactRecord], agent: str, invoker: str) -> tuple[list[FactRecord], int]:
     """Return those of a slot's facts that belong to an owner's streams, and the number of streams of unknown owner.
 
     When a stream is erased completely, nothing is kept from which its owner could be guessed.
@@ -126,7 +126,7 @@ def owned(records: Sequence[FactRecord], agent: str, invoker: str) -> tuple[list
     ended: set[str] = set()
     for record in records:
         fact = decode_fact(record, linked=False)
-        said = sent(fact.payload)
+        said = dump_given(fact.payload)
         if said.keys() >= _OWNED:
             owners[fact.stream] = (said["agent"], said["invoker"]) == (agent, invoker)
         elif isinstance(fact.payload, Erased):
@@ -139,7 +139,7 @@ def _entry(fact: Fact, known: dict[tuple[str, str], dict[str, Any]]) -> HistoryE
     took = len(fact.payload.took) if isinstance(fact.payload, Erased) else 0
     changes: tuple[Change, ...] = ()
     if not took:
-        said = _flat({name: value for name, value in sent(fact.payload).items() if name not in _HIDDEN})
+        said = _flat({name: value for name, value in dump_given(fact.payload).items() if name not in _HIDDEN})
         before = known.setdefault((fact.stream, _entity(fact, said)), {})
         changes = tuple(_changes(before, said))
         _merge(before, said)
@@ -159,7 +159,7 @@ def _entry(fact: Fact, known: dict[tuple[str, str], dict[str, Any]]) -> HistoryE
     )
 
 
-def _gone(fact: Fact, took: Took, by: By) -> HistoryEntry:
+def _make_erased_entry(fact: Fact, took: Took, by: By) -> HistoryEntry:
     time = None if took.time is None else from_text(took.time)
     at = (fact.stream, took.version, fact.slot, took.ordinal, took.subject, "erased-fact")
     return HistoryEntry(*at, None, time, None, took.command, erased=by)
@@ -232,19 +232,19 @@ def lines(entry: HistoryEntry) -> Iterator[str]:
     if entry.took:
         yield f"{'':41}takes {entry.took} fact{'s' if entry.took > 1 else ''}"
     for change in entry.changes:
-        yield f"{'':41}{described(change)}"
+        yield f"{'':41}{describe_change(change)}"
 
 
-def described(change: Change) -> str:
+def describe_change(change: Change) -> str:
     """Return a change as one line. Of two long texts, it shows only the part that differs."""
     if change.new:
-        return f"{change.field}: {_clipped(change.after)}"
+        return f"{change.field}: {_clip_value(change.after)}"
     if change.gone:
-        return f"{change.field}: {_clipped(change.before)} → gone"
+        return f"{change.field}: {_clip_value(change.before)} → gone"
     before, after = change.before, change.after
     if isinstance(before, str) and isinstance(after, str):
         before, after = _around(before, after)
-    return f"{change.field}: {_clipped(before)} → {_clipped(after)}"
+    return f"{change.field}: {_clip_value(before)} → {_clip_value(after)}"
 
 
 def _around(before: str, after: str) -> tuple[str, str]:
@@ -260,6 +260,6 @@ def _around(before: str, after: str) -> tuple[str, str]:
     )
 
 
-def _clipped(value: Any) -> str:
+def _clip_value(value: Any) -> str:
     text = canonical_json.text(value)
     return text if len(text) <= _WIDTH else text[: _WIDTH - 1] + "…"

@@ -16,17 +16,17 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from mnemolog.audit.log_reader import About, Facts, pages
-from mnemolog.audit.past.being_erased import By, Hiding
-from mnemolog.audit.verification.stores import Folded, Project
+from mnemolog.audit.past.being_erased import By, HidingReader
+from mnemolog.audit.verification.stores import FoldedViews, Project
 from mnemolog.domain.codec import decode_fact
-from mnemolog.domain.erasure.owner import ErasedBelow, erased_below, shown
+from mnemolog.domain.erasure.owner import ErasedBelow, erased_below, is_visible
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json, hash_chain
 from mnemolog.domain.ports.audit import NotAsked, OnProgress, silent
 from mnemolog.domain.ports.queries import get_version
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position
-from mnemolog.domain.values.schema import sent
+from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.streams import fact_key, own_id, tenant_of
 from mnemolog.domain.values.times import from_text, to_text
 
@@ -85,7 +85,7 @@ class PastRow:
 
 
 @dataclass(frozen=True, slots=True)
-class Lost:
+class LostEntry:
     """Something that has been erased since the moment.
 
     `sure` is False if it may have been written only after the moment. `owned` is False if the question was about an
@@ -107,11 +107,11 @@ class Lost:
 
 
 @dataclass(slots=True)
-class Then:
+class PastState:
     """The result of a replay."""
 
     rows: list[PastRow] = field(default_factory=list)
-    lost: list[Lost] = field(default_factory=list)
+    lost: list[LostEntry] = field(default_factory=list)
     facts: int = 0
     texts: dict[str, bytes] = field(default_factory=dict)
     """For questions about an owner: by key of a memory's row, the commitment of the fact that set its text."""
@@ -146,9 +146,9 @@ class _Slot:
         return ordinal < self.following and not (at >= 0 and ordinal < self.holes[at][1])
 
 
-async def replayed(
+async def replay_state(
     log: Facts, partitions: int, about: About, moment: Moment, project: Project, told: OnProgress = silent
-) -> Then:
+) -> PastState:
     """Return the state of a stream, an owner or a tenant at a moment.
 
     Raises NotAsked for a position if several partitions are concerned.
@@ -161,9 +161,9 @@ async def replayed(
         message = f"a position belongs to one partition, and this question concerns {len(where)}: give a time instead"
         raise NotAsked(message)
     erased: set[str] = set()
-    hiding = Hiding(log)
+    hiding = HidingReader(log)
     while True:
-        replay = _Replay(about, moment, Folded(project, dict), erased)
+        replay = _Replay(about, moment, FoldedViews(project, dict), erased)
         for partition in where:
             async for page in pages(hiding, partition, told=told):
                 for record in page:
@@ -176,7 +176,7 @@ async def replayed(
 
 
 class _Replay:
-    def __init__(self, about: About, moment: Moment, folded: Folded, erased: set[str]) -> None:
+    def __init__(self, about: About, moment: Moment, folded: FoldedViews, erased: set[str]) -> None:
         self._about = about
         self._moment = moment
         self._folded = folded
@@ -199,7 +199,7 @@ class _Replay:
         if not (covered or erasing or owned) or record.key in self._erased or not self._about.wants(record):
             return
         fact = decode_fact(record, linked=False)
-        said = sent(fact.payload) if owned else {}
+        said = dump_given(fact.payload) if owned else {}
         if said.keys() >= _OWNED:
             self._owners[fact.stream] = (said["agent"], said["invoker"]) == (self._about.owner or ())[1:]
         if covered:
@@ -219,8 +219,8 @@ class _Replay:
             if self._slots[fact.slot].holds(took.ordinal)
         }
 
-    def then(self, hiding: Hiding) -> Then:
-        then = Then(facts=self._facts, texts=self._texts)
+    def then(self, hiding: HidingReader) -> PastState:
+        then = PastState(facts=self._facts, texts=self._texts)
         rows = self._folded.rows
         erasing = erased_below(fields for key, fields in rows.items() if _kind(key) == "owner")
         for key, fields in sorted(rows.items(), key=lambda item: (item[1].get("created", 0), item[0])):
@@ -231,12 +231,12 @@ class _Replay:
             above = rows.get(name, fields) if entry else fields
             if by := hiding.hides(name, f"event/{entry}", above):
                 subject = f"event/{entry}" if entry else own_id(name)
-                then.lost.append(Lost(name, subject, (), by, sure=True))
+                then.lost.append(LostEntry(name, subject, (), by, sure=True))
             else:
                 then.rows.append(row)
         for fact in self._since:
             if isinstance(fact.payload, Erased) and self._owners.get(fact.stream, True):
-                then.lost += self._lost(fact, fact.payload)
+                then.lost += self._list_lost(fact, fact.payload)
         return then
 
     def _readable(self, row: PastRow, rows: Mapping[str, Any], erasing: ErasedBelow) -> bool:
@@ -246,14 +246,14 @@ class _Replay:
         if row.fields.keys() >= _OWNED:
             whose = (row.fields["agent"], row.fields["invoker"])
             asked = self._about.owner is None or self._about.owner[1:] == whose
-            return asked and shown(row.fields, erasing)
+            return asked and is_visible(row.fields, erasing)
         if row.kind in {"session", "event"}:
             session = rows.get(row.key.partition("/event/")[0])
             alone = self._about.stream is not None  # then the facts of its space were not read
             return session is not None and (alone or f"{_tenant(row.key)}/space/{session['space']}" in rows)
         return "id" in row.fields or row.kind == "policy"
 
-    def _lost(self, fact: Fact, erased: Erased) -> Iterator[Lost]:
+    def _list_lost(self, fact: Fact, erased: Erased) -> Iterator[LostEntry]:
         slot = self._slots[fact.slot]
         by = By(fact.time, fact.actor, fact.command)
         there: dict[str, list[tuple[int, bool]]] = {}
@@ -271,7 +271,7 @@ class _Replay:
                 continue
             sure = any(certain for _, certain in found)
             owned = self._about.owner is None or fact.stream in self._owners
-            yield Lost(fact.stream, subject, tuple(version for version, _ in found), by, sure, owned)
+            yield LostEntry(fact.stream, subject, tuple(version for version, _ in found), by, sure, owned)
 
 
 def _tenant(key: str) -> str:

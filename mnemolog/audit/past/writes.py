@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 
-from mnemolog.audit.log_reader import About, Facts, collected, pages
+from mnemolog.audit.log_reader import About, Facts, collect_records, pages
 from mnemolog.domain.aggregates.memory import (
     MemoryAdded,
     MemoryDeleted,
@@ -42,7 +42,7 @@ async def read_memories(
 ) -> Mapping[str, Sequence[Fact]]:
     """Return all facts of these memories by id, without the memories that are deleted by now."""
     found: dict[str, list[Fact]] = defaultdict(list)
-    for record in await collected(
+    for record in await collect_records(
         log, partitions, lambda one: bool(one.value) and one.headers.get("stream") in streams
     ):
         fact = decode_fact(record, linked=False)

@@ -30,7 +30,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from mnemolog.audit import verifier
-from mnemolog.audit.log_reader import Facts, explained, pages
+from mnemolog.audit.log_reader import Facts, pages, read_until_explained
 from mnemolog.domain.aggregates.learning import Learn
 from mnemolog.domain.aggregates.memory import MemoryDeleted, MemoryErased
 from mnemolog.domain.aggregates.message import NewMessage, message_of
@@ -108,7 +108,7 @@ class Scan:
         if mine:
             self.erasures.append(record)
 
-    def missing(self) -> set[tuple[int, int]]:
+    def find_gaps(self) -> set[tuple[int, int]]:
         """Return (slot, ordinal) of the first missing fact, or an empty set if there is no gap."""
         lacking = set(range(len(self.ordinals))) - self.ordinals.keys()
         return {(self.slot, min(lacking))} if lacking else set()
@@ -128,23 +128,23 @@ class Scan:
         """Return whether the receipt covers facts with this subject."""
         return self.entry in {None, subject}
 
-    def standing(self) -> set[str]:
+    def find_intact_commands(self) -> set[str]:
         """Return the ids of the commands whose facts all still exist."""
         there = [said for version, said in self._there.items() if version not in self.erased]
         facts = Counter((said["command"], int(said["count"])) for said in there)
         return {command for (command, count), found in facts.items() if found == count}
 
 
-async def scanned(log: Facts, partition: int, stream: str, slot: int, entry: str | None = None) -> Scan:
+async def scan_partition(log: Facts, partition: int, stream: str, slot: int, entry: str | None = None) -> Scan:
     """Scan a partition for a receipt.
 
     Raises NothingErased, or Corrupt if facts are missing without an erasure that explains it.
     """
     scan = Scan(stream, slot, entry)
-    async for page in explained(log, partition, scan.missing):
+    async for page in read_until_explained(log, partition, scan.find_gaps):
         for record in page:
             scan.take(record)
-    if scan.missing() or sorted(scan.versions) != list(range(len(scan.versions))):
+    if scan.find_gaps() or sorted(scan.versions) != list(range(len(scan.versions))):
         message = f"facts of slot {slot} are missing: run mnemolog audit verify"
         raise Corrupt(message)
     if not any(scan.means(gone["subject"]) for gone in scan.erased.values()):
@@ -187,7 +187,7 @@ async def commands_left(log: Facts, partition: int, scan: Scan) -> int:
     things = {own_id(scan.stream)}
     if kind_of(scan.stream) == "group":
         things = {message_of(gone["subject"]) for gone in scan.erased.values() if scan.means(gone["subject"])}
-    until, standing = from_text(scan.until), scan.standing()
+    until, standing = from_text(scan.until), scan.find_intact_commands()
     brought, count = set(scan.commands), 0
     at, following = await log.bounds(partition)
     while at < following:
@@ -197,7 +197,7 @@ async def commands_left(log: Facts, partition: int, scan: Scan) -> int:
         for record in records:
             if record.value is None or record.key != str(scan.slot):
                 continue
-            identifier, (says, about) = record.headers.get("ce_id", ""), _said(record, things, scan)
+            identifier, (says, about) = record.headers.get("ce_id", ""), _classify_command(record, things, scan)
             if about and record.time <= until and identifier not in standing:
                 brought.add(identifier)
             count += says and identifier in brought
@@ -205,7 +205,7 @@ async def commands_left(log: Facts, partition: int, scan: Scan) -> int:
     return count
 
 
-def _said(record: CommandRecord, things: set[str], scan: Scan) -> tuple[bool, bool]:
+def _classify_command(record: CommandRecord, things: set[str], scan: Scan) -> tuple[bool, bool]:
     """Return whether a command contains data that somebody wrote, and whether it concerns `things`.
 
     A deletion contains none.
@@ -258,7 +258,7 @@ async def not_cleaned(log: Facts, partition: int, told: OnProgress = silent) -> 
             if record.value is not None and record.key in gone:
                 left.add(record.key)
             elif _erases(record):
-                erased |= _taken(record, gone)
+                erased |= _map_erasure_times(record, gone)
     return NotCleaned(len(left), min((erased[key] for key in left if key in erased), default=None))
 
 
@@ -266,7 +266,7 @@ def _erases(record: FactRecord) -> bool:
     return record.value is not None and record.headers.get("ce_type", "").endswith(".erased.v1")
 
 
-def _taken(record: FactRecord, gone: set[str]) -> dict[str, int]:
+def _map_erasure_times(record: FactRecord, gone: set[str]) -> dict[str, int]:
     """Return the time of an erasure by key of each fact that it erased, if that key still has a null record."""
     fact = decode_fact(record, linked=False)
     if not isinstance(fact.payload, Erased):

@@ -31,7 +31,7 @@ class HeadKey:
         """Return the signature of a message, as hex."""
         return self._key.sign(message).hex()
 
-    def signed(self, document: Mapping[str, Any]) -> dict[str, Any]:
+    def sign_document(self, document: Mapping[str, Any]) -> dict[str, Any]:
         """Return a copy of a document with the public key and the signature."""
         named = {**document, "key": self.public}
         return {**named, "signature": self.sign(verifier.signed(named))}
@@ -56,7 +56,7 @@ def new_head(
     if old is not None:
         signature = old.sign(verifier.rotated(key.public, previous or ""))
         head["rotation"] = {"key": old.public, "signature": signature}
-    return key.signed(head)
+    return key.sign_document(head)
 
 
 def claims(head: Mapping[str, Any]) -> list[SlotHead]:

@@ -27,7 +27,7 @@ from itertools import islice
 from pathlib import Path
 
 from mnemolog.audit.log_reader import Differences, pages
-from mnemolog.audit.transfer.export import merged, opened, placed, read
+from mnemolog.audit.transfer.export import merge_partitions, open_export, read, read_with_order
 from mnemolog.audit.verification.chain_walk import Stand, Walk, stand_of
 from mnemolog.domain.ports.audit import OnProgress, silent
 from mnemolog.domain.ports.storage import Log
@@ -99,7 +99,7 @@ async def _fill(
     written, skipped = count, 0
     batch: list[FactRecord] = []
     size = 0
-    async for record in _wanted(old, new.partitions, partition, stand):
+    async for record in _select_facts(old, new.partitions, partition, stand):
         if skipped < count:
             skipped += 1
             continue
@@ -115,11 +115,15 @@ async def _fill(
     await new.log.commit(partition, Transaction(begun, "", control=True))
 
 
-async def _wanted(old: PartitionedLog, partitions: int, partition: int, stand: Stand) -> AsyncIterator[FactRecord]:
+async def _select_facts(
+    old: PartitionedLog, partitions: int, partition: int, stand: Stand
+) -> AsyncIterator[FactRecord]:
     """Yield the facts that belong into a partition of the new log."""
     step = min(old.partitions, partitions)
-    sources = {p: placed(old.log, p, stand.ends[p]) for p in range(old.partitions) if p % step == partition % step}
-    async for record in merged(sources):
+    sources = {
+        p: read_with_order(old.log, p, stand.ends[p]) for p in range(old.partitions) if p % step == partition % step
+    }
+    async for record in merge_partitions(sources):
         if partition_of(int(record.headers["slot"]), partitions) == partition and record.key not in stand.erased:
             yield record
 
@@ -132,7 +136,7 @@ async def _already(
     Raises Unavailable if the partition holds anything else.
     """
     count, complete, foreign = 0, False, bool(await new.log.commands(partition, 0, 1))
-    wanted = _wanted(old, new.partitions, partition, stand)
+    wanted = _select_facts(old, new.partitions, partition, stand)
     async for page in pages(new.log, partition):
         for record in page:
             if record.key == CONTROL_KEY:
@@ -148,7 +152,7 @@ async def _already(
     return count, complete
 
 
-async def _closed(records: AsyncIterator[FactRecord]) -> None:
+async def _close_reader(records: AsyncIterator[FactRecord]) -> None:
     close = getattr(records, "aclose", None)
     if close is not None:
         await close()
@@ -168,7 +172,7 @@ async def bring_in(log: Log, partitions: int, folder: Path, told: OnProgress = s
     2. For each partition: fence it, skip what an earlier attempt has written, write the rest in batches, then the
        control record.
     """
-    manifest = opened(folder)
+    manifest = open_export(folder)
     if not manifest.whole:
         message = "only a complete export can be imported, and this one is filtered: export again without filters"
         raise Malformed(message)

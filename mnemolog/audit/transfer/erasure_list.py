@@ -9,7 +9,7 @@
 4. `erased` is what is erased or being erased (including what an owner's erasure still only hides), `hidden` what is
    soft-deleted and within its grace period, `revoked` a revoked credential.
 
-`returned` finds what a list names and a log has again.
+`find_returned` finds what a list names and a log has again.
 """
 
 from __future__ import annotations
@@ -90,16 +90,16 @@ async def lines(log: Facts, partitions: int, told: OnProgress = silent) -> Async
     """
     for partition in range(partitions):
         left, end = _Left(), await log.end(partition)
-        async for line in _listed(pages(log, partition, 0, end, told), left):
+        async for line in _read_lines(pages(log, partition, 0, end, told), left):
             yield line
         if left.hidden or left.owners:
             async for line in _second(log, partition, left, told):
                 yield line
-        async for line in _listed(pages(log, partition, end, told=told), left):
+        async for line in _read_lines(pages(log, partition, end, told=told), left):
             yield line
 
 
-async def _listed(read: AsyncIterator[Sequence[FactRecord]], left: _Left) -> AsyncIterator[Line]:
+async def _read_lines(read: AsyncIterator[Sequence[FactRecord]], left: _Left) -> AsyncIterator[Line]:
     async for page in read:
         for record in page:
             if record.value is not None and record.key != CONTROL_KEY:
@@ -116,12 +116,12 @@ def _first(record: FactRecord, left: _Left) -> Iterator[Line]:
         assert isinstance(fact.payload, OwnerErased)  # noqa: S101 -- said by its type, for the type checker
         left.owners[stream] = fact.payload.bound(fact.ordinal), fact.payload
     elif kind in ERASED:
-        yield from _taken(kind, stream, subject, canonical_json.reread(record.value or b"")["body"]["took"], left)
+        yield from _list_erased(kind, stream, subject, canonical_json.reread(record.value or b"")["body"]["took"], left)
     elif kind in ACCESS:
         yield from _access(record, left)
 
 
-def _taken(kind: str, stream: str, subject: str, took: list[dict[str, Any]], left: _Left) -> Iterator[Line]:
+def _list_erased(kind: str, stream: str, subject: str, took: list[dict[str, Any]], left: _Left) -> Iterator[Line]:
     if kind == MessageErased.TYPE:  # it erases messages of a group, each listed by itself
         for gone in took:
             yield Line("erased", stream, gone["subject"], (gone["link"],))
@@ -143,16 +143,16 @@ def _access(record: FactRecord, left: _Left) -> Iterator[Line]:
         case KeyCreated(key=key):
             left.live[fact.stream, "key", key] = fact.link.hex()
         case ClientRevoked(client=client):
-            yield from _revoked(fact.stream, left.live.pop((fact.stream, "client", client), None))
+            yield from _list_revoked(fact.stream, left.live.pop((fact.stream, "client", client), None))
         case TokenRevoked(token=token):
-            yield from _revoked(fact.stream, left.live.pop((fact.stream, "token", token), None))
+            yield from _list_revoked(fact.stream, left.live.pop((fact.stream, "token", token), None))
         case KeyRevoked(key=key):
-            yield from _revoked(fact.stream, left.live.pop((fact.stream, "key", key), None))
+            yield from _list_revoked(fact.stream, left.live.pop((fact.stream, "key", key), None))
         case _:
             return
 
 
-def _revoked(stream: str, link: str | None) -> Iterator[Line]:
+def _list_revoked(stream: str, link: str | None) -> Iterator[Line]:
     if link is not None:
         yield Line("revoked", stream, own_id(stream), (link,))
 
@@ -253,7 +253,7 @@ class ErasureRecord:
 
 
 @dataclass(slots=True)
-class Returned:
+class ReturnedData:
     """The result of a search for things that were erased and are in the log again.
 
     `unknown` counts facts that were erased before the list was made but are not on it: the list is of another log.
@@ -264,9 +264,9 @@ class Returned:
     unknown: int = 0
 
 
-async def returned(log: Facts, partitions: int, erasures: Erasures, told: OnProgress = silent) -> Returned:
+async def find_returned(log: Facts, partitions: int, erasures: Erasures, told: OnProgress = silent) -> ReturnedData:
     """Search a log for everything on a list, except what already has a null record."""
-    found = Returned()
+    found = ReturnedData()
     for partition in range(partitions):
         one = _Partition(erasures)
         async for page in pages(log, partition, told=told):
@@ -324,7 +324,7 @@ class _Partition:
             case _:
                 return
 
-    def add_to(self, found: Returned) -> None:
+    def add_to(self, found: ReturnedData) -> None:
         things = {
             thing
             for thing in self._found.values()

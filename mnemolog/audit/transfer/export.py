@@ -20,8 +20,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
-from mnemolog.audit.log_reader import Facts, pages, undisturbed
-from mnemolog.audit.past.being_erased import Hiding, StillShown
+from mnemolog.audit.log_reader import Facts, pages, retry_if_disturbed
+from mnemolog.audit.past.being_erased import HidingReader, StillShown
 from mnemolog.audit.past.state_at import Moment
 from mnemolog.audit.verification.chain_walk import Stand, stand_of
 from mnemolog.domain.integrity import canonical_json
@@ -103,26 +103,26 @@ async def export(
     """
 
     async def attempt() -> ExportManifest | None:
-        hiding = Hiding(log)
+        hiding = HidingReader(log)
         stand = await stand_of(hiding, partitions, told)
         chosen = wanted
         if not manifest.whole:
             await hiding.caught_up(range(partitions))
             shown = StillShown(hiding)
             chosen = lambda record: shown(record) and wanted(record)  # noqa: E731 -- `shown` is asked about each record
-        return manifest if await _written(log, stand, folder / FACTS, manifest, chosen) else None
+        return manifest if await _write_facts(log, stand, folder / FACTS, manifest, chosen) else None
 
-    await undisturbed(attempt)
+    await retry_if_disturbed(attempt)
     (folder / MANIFEST).write_bytes(manifest.text() + b"\n")
     return manifest
 
 
-async def _written(log: Facts, stand: Stand, file: Path, manifest: ExportManifest, wanted: Chosen) -> bool:
+async def _write_facts(log: Facts, stand: Stand, file: Path, manifest: ExportManifest, wanted: Chosen) -> bool:
     """Write the wanted facts and fill in the manifest; return False if facts were erased since `stand` was computed."""
     there, digest, types = 0, hashlib.sha256(), Counter[str]()
     with file.open("wb") as lines:
-        async for record in merged(
-            {partition: placed(log, partition, end) for partition, end in enumerate(stand.ends)}
+        async for record in merge_partitions(
+            {partition: read_with_order(log, partition, end) for partition, end in enumerate(stand.ends)}
         ):
             if record.key in stand.erased:
                 continue
@@ -160,7 +160,7 @@ def read(folder: Path) -> Iterator[FactRecord]:
                 raise Malformed(message) from error
 
 
-def opened(folder: Path) -> ExportManifest:
+def open_export(folder: Path) -> ExportManifest:
     """Return the manifest of an export. Raises Malformed if the export is incomplete or its lines were changed."""
     try:
         manifest = ExportManifest.parse((folder / MANIFEST).read_bytes())
@@ -191,7 +191,7 @@ PlacedFact = tuple[Position, int, int, int, FactRecord]
 """Source, slot, ordinal and partition of a fact, then the fact. Sorted, they are in the order of every log."""
 
 
-async def placed(log: Facts, partition: int, below: int) -> AsyncIterator[PlacedFact]:
+async def read_with_order(log: Facts, partition: int, below: int) -> AsyncIterator[PlacedFact]:
     """Yield the facts of a partition below an offset, each with what it is sorted by."""
     if below:
         async for page in pages(log, partition, 0, below):
@@ -201,7 +201,7 @@ async def placed(log: Facts, partition: int, below: int) -> AsyncIterator[Placed
                     yield Position.parse(record.headers["source"]), *at, partition, record
 
 
-async def merged(
+async def merge_partitions(
     sources: Mapping[int, AsyncIterator[PlacedFact]],
 ) -> AsyncIterator[FactRecord]:
     """Yield the facts of several partitions by source, then slot: the same order for any number of partitions."""

@@ -19,7 +19,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from operator import itemgetter
 
-from mnemolog.audit.log_reader import Differences, Facts, explained
+from mnemolog.audit.log_reader import Differences, Facts, read_until_explained
 from mnemolog.audit.verification.spilling import SpillingDict
 from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.erasure.ranges import Erased
@@ -127,7 +127,7 @@ class Walk:
         found = self._streams[stream]
         return found.next, found.chain
 
-    def missing(self) -> set[tuple[int, int]]:
+    def find_gaps(self) -> set[tuple[int, int]]:
         """Return (slot, ordinal) of each slot's first missing fact: later ones exist, or a signed head counts more."""
         sizes = {slot: walked.tree.size for slot, walked in self._slots.items()}
         lacking = {slot for slot, walked in self._slots.items() if walked.waiting}
@@ -140,7 +140,7 @@ class Walk:
         for slot, walked in sorted(self._slots.items()):
             if walked.waiting:
                 gaps = _gaps(walked.tree.size, sorted(walked.waiting))
-                self._found.wrong(f"slot {slot}: {_missing('ordinal', gaps)}")
+                self._found.wrong(f"slot {slot}: {_describe_missing('ordinal', gaps)}")
         for key in sorted(self._nulls - self.erased):
             self._found.wrong(f"{key} has a null record, but no erasure names it")
 
@@ -149,7 +149,7 @@ class Walk:
         for name, stream in self._streams.items():
             if stream.waiting:
                 there = sorted(stream.waiting)
-                self._found.wrong(f"stream {name}: {_missing('version', _gaps(stream.next, there))}")
+                self._found.wrong(f"stream {name}: {_describe_missing('version', _gaps(stream.next, there))}")
 
     # ---- one record --------------------------------------------------------------------------------------------------
 
@@ -193,11 +193,11 @@ class Walk:
         if ordinal <= walked.last:
             self._found.wrong(f"fact {record.key} at offset {record.offset} comes after later facts of its slot")
         walked.last = ordinal
-        self._ordered(slot, walked, ordinal, link, record.key)
+        self._extend_slot(slot, walked, ordinal, link, record.key)
         if time <= stream.last:
             self._found.wrong(f"fact {record.key} is not later than the one before it in its stream")
         stream.last = time
-        self._chained(name, stream, version, link, said)
+        self._extend_chain(name, stream, version, link, said)
 
     def _unlike(self, record: FactRecord, slot: int) -> None:
         if partition_of(slot, self._partitions) != self.partition:
@@ -207,7 +207,7 @@ class Walk:
         else:
             self._found.wrong(f"the headers of fact {record.key} at offset {record.offset} contradict each other")
 
-    def _chained(self, name: str, stream: _Stream, version: int, link: bytes, said: str) -> None:
+    def _extend_chain(self, name: str, stream: _Stream, version: int, link: bytes, said: str) -> None:
         if version < stream.next or version in stream.waiting or version in stream.took:
             self._found.wrong(f"fact {name}@{version} exists twice, or was written again after its erasure")
         elif version > stream.next:
@@ -237,7 +237,7 @@ class Walk:
         stream.chain = computed
         stream.next += 1
 
-    def _ordered(self, slot: int, walked: _Slot, ordinal: int, link: bytes, key: str) -> None:
+    def _extend_slot(self, slot: int, walked: _Slot, ordinal: int, link: bytes, key: str) -> None:
         if ordinal < walked.tree.size or ordinal in walked.waiting:
             self._found.wrong(f"fact {key}: ordinal {ordinal} of slot {slot} exists twice")
             return
@@ -261,13 +261,13 @@ class Walk:
             if version >= stream.next and version not in stream.waiting:
                 stream.took[version] = link
             if before >= walked.tree.size and before not in walked.waiting:
-                self._ordered(slot, walked, before, link, fact_key(name, version))
+                self._extend_slot(slot, walked, before, link, fact_key(name, version))
         self._catch_up(name, stream)
 
 
 async def walk_on(log: Facts, walk: Walk, told: OnProgress = silent) -> None:
     """Check a partition from where `walk` is to the end of the log, then report what is missing."""
-    async for page in explained(log, walk.partition, walk.missing, walk.end, told):
+    async for page in read_until_explained(log, walk.partition, walk.find_gaps, walk.end, told):
         walk.take(page)
     walk.finish()
 
@@ -316,7 +316,7 @@ def _gaps(first: int, there: list[int]) -> Iterator[tuple[int, int]]:
         first = number + 1
 
 
-def _missing(number: str, gaps: Iterator[tuple[int, int]]) -> str:
+def _describe_missing(number: str, gaps: Iterator[tuple[int, int]]) -> str:
     """Return a sentence with the count and the numbers of the missing facts."""
     found = list(gaps)
     count = sum(last - first + 1 for first, last in found)

@@ -7,10 +7,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from mnemolog.audit.log_reader import Differences, Facts, pages, undisturbed
+from mnemolog.audit.log_reader import Differences, Facts, pages, retry_if_disturbed
 from mnemolog.audit.verification.chain_walk import Walk, walk_on
-from mnemolog.audit.verification.rederivation import Derive, Derived, FoldedState, Share, Walked
-from mnemolog.audit.verification.stores import Folded, Project, compare, fold_to
+from mnemolog.audit.verification.rederivation import ChainSummary, DerivationCounts, Derive, FoldedState, Share
+from mnemolog.audit.verification.stores import FoldedViews, Project, compare, fold_to
 from mnemolog.domain.ports.audit import OnProgress, StoredViews, silent
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import Fact
@@ -31,7 +31,7 @@ class SlotHead:
 
 
 @dataclass(slots=True)
-class Verified:
+class PartitionReport:
     """The result for one partition. `heads` are, by slot, the number of facts and the root as hex."""
 
     partition: int
@@ -43,15 +43,15 @@ class Verified:
     heads: dict[int, tuple[int, str]] = field(default_factory=dict)
 
 
-class Apart(Protocol):
+class ParallelVerifier(Protocol):
     """Runs parts of a verification in other processes."""
 
-    async def walked(self, partition: int, heads: Sequence[SlotHead]) -> tuple[Verified, Walked]:
-        """Check the chains of a partition, as the function `walked` does."""
+    async def walk_chains(self, partition: int, heads: Sequence[SlotHead]) -> tuple[PartitionReport, ChainSummary]:
+        """Check the chains of a partition, as the function `walk_chains` does."""
         ...
 
-    async def derived(self, partition: int, to: Walked) -> Sequence[tuple[Derived, Differences]]:
-        """Decide the commands of a partition again in several shares, each as the function `derived` does."""
+    async def rederive_facts(self, partition: int, to: ChainSummary) -> Sequence[tuple[DerivationCounts, Differences]]:
+        """Decide the commands of a partition again in several shares, each as `rederive_facts` does."""
         ...
 
 
@@ -70,15 +70,15 @@ class Check:
     views: StoredViews | None = None
     heads: Sequence[SlotHead] = ()
     told: OnProgress = silent
-    apart: Apart | None = None
+    apart: ParallelVerifier | None = None
 
 
-async def walked(log: Facts, partition: int, check: Check) -> tuple[Verified, Walked]:
+async def walk_chains(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, ChainSummary]:
     """Check the chains of a partition, and compare its slots with the signed heads.
 
     Return the result, and what the other steps need to know.
     """
-    result = Verified(partition)
+    result = PartitionReport(partition)
     mine = [head for head in check.heads if head.slot % check.partitions == partition]
     wanted: dict[int, list[int]] = {}
     for head in mine:
@@ -97,10 +97,10 @@ async def walked(log: Facts, partition: int, check: Check) -> tuple[Verified, Wa
     result.facts = walk.facts
     result.heads = {slot: (size, root.hex()) for slot, (size, root) in now.items()}
     sizes = {slot: size for slot, (size, _) in now.items()}
-    return result, Walked(walk.end, walk.position, walk.last, sizes, walk.holes())
+    return result, ChainSummary(walk.end, walk.position, walk.last, sizes, walk.holes())
 
 
-async def verified(log: Facts, partition: int, check: Check) -> tuple[Verified, Folded]:
+async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, FoldedViews]:
     """Verify a partition; return the result, and the views folded from its facts.
 
     1. Check chains, versions and ordinals, and compare the roots with signed heads. If the log itself is wrong here,
@@ -113,30 +113,30 @@ async def verified(log: Facts, partition: int, check: Check) -> tuple[Verified, 
     attempts.
     """
 
-    async def attempt() -> tuple[Verified, Folded] | None:
+    async def attempt() -> tuple[PartitionReport, FoldedViews] | None:
         start = await log.end(partition)
-        result, folded, sound = await _once(log, partition, check)
+        result, folded, sound = await _verify_once(log, partition, check)
         doubtful = sound and result.found.count and await _erased_since(log, partition, start)
         return None if doubtful else (result, folded)
 
-    return await undisturbed(attempt)
+    return await retry_if_disturbed(attempt)
 
 
-async def _once(log: Facts, partition: int, check: Check) -> tuple[Verified, Folded, bool]:
+async def _verify_once(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, FoldedViews, bool]:
     """Verify once; return also whether the log itself is sound. If it is not, an erasure cannot be the reason."""
     if check.apart is not None:
-        return await _apart(log, partition, check, check.apart)
-    result, to = await walked(log, partition, check)
-    folded = Folded(check.project)
+        return await _verify_in_parallel(log, partition, check, check.apart)
+    result, to = await walk_chains(log, partition, check)
+    folded = FoldedViews(check.project)
     if result.found.count:
         return result, folded, False
     end = await _folds_to(partition, check, to.end)
 
-    def seen(fact: Fact) -> None:
+    def fold_fact(fact: Fact) -> None:
         if fact.offset < end:
             folded.take(fact)
 
-    _count(result, *await derived(log, Share(partition, check.partitions), check, to, seen))
+    _count(result, *await rederive_facts(log, Share(partition, check.partitions), check, to, fold_fact))
     folded.offset = end
     if check.views is not None:
         result.rows = await compare(log, check.views, folded, partition, result.found)
@@ -149,9 +149,9 @@ async def _folds_to(partition: int, check: Check, end: int) -> int:
     return end if at is None else min(at.offset, end)
 
 
-async def derived(
-    log: Facts, share: Share, check: Check, to: Walked, seen: Callable[[Fact], None] | None = None
-) -> tuple[Derived, Differences]:
+async def rederive_facts(
+    log: Facts, share: Share, check: Check, to: ChainSummary, seen: Callable[[Fact], None] | None = None
+) -> tuple[DerivationCounts, Differences]:
     """Decide the commands of a share again; return the counts and the differences."""
     found = Differences()
     derive = Derive(share, check.state(), check.rules, found, seen)
@@ -159,25 +159,27 @@ async def derived(
     return derive.done, found
 
 
-def _count(result: Verified, done: Derived, found: Differences) -> None:
+def _count(result: PartitionReport, done: DerivationCounts, found: Differences) -> None:
     result.derived += done.equal
     result.folded += done.folded
     result.found.add(found)
 
 
-async def _apart(log: Facts, partition: int, check: Check, apart: Apart) -> tuple[Verified, Folded, bool]:
+async def _verify_in_parallel(
+    log: Facts, partition: int, check: Check, apart: ParallelVerifier
+) -> tuple[PartitionReport, FoldedViews, bool]:
     """Fold and compare the views here, while other processes check the chains and decide the commands again.
 
     If the chains are wrong, only that is reported, and the other results are dropped.
     """
-    folded, differences = Folded(check.project), Differences()
-    comparing = asyncio.ensure_future(_compared(log, partition, check, folded, differences))
+    folded, differences = FoldedViews(check.project), Differences()
+    comparing = asyncio.ensure_future(_compare_views(log, partition, check, folded, differences))
     tasks: list[asyncio.Future[Any]] = [comparing]
     try:
-        result, to = await apart.walked(partition, check.heads)
+        result, to = await apart.walk_chains(partition, check.heads)
         if result.found.count:
-            return result, Folded(check.project), False
-        deriving = asyncio.ensure_future(apart.derived(partition, to))
+            return result, FoldedViews(check.project), False
+        deriving = asyncio.ensure_future(apart.rederive_facts(partition, to))
         tasks.append(deriving)
         parts, result.rows = await asyncio.gather(deriving, comparing)
     finally:
@@ -190,7 +192,9 @@ async def _apart(log: Facts, partition: int, check: Check, apart: Apart) -> tupl
     return result, folded, True
 
 
-async def _compared(log: Facts, partition: int, check: Check, folded: Folded, found: Differences) -> int | None:
+async def _compare_views(
+    log: Facts, partition: int, check: Check, folded: FoldedViews, found: Differences
+) -> int | None:
     """Fold the views and compare them; return the number of rows compared, None if there are no views to compare."""
     try:
         await fold_to(log, folded, partition, await _folds_to(partition, check, await log.end(partition)))

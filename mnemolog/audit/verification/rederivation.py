@@ -29,7 +29,7 @@ from mnemolog.domain.ports.audit import OnProgress, silent
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import partition_of
-from mnemolog.domain.values.records import CONTROL_KEY, START, CommandRecord, FactRecord, Position, named
+from mnemolog.domain.values.records import CONTROL_KEY, START, CommandRecord, FactRecord, Position, identify_commands
 from mnemolog.domain.values.rules import Rules
 
 _PAGE = 500
@@ -59,7 +59,7 @@ class FoldedState(StateReader, Protocol):
 
 
 @dataclass(slots=True)
-class Derived:
+class DerivationCounts:
     """How many facts were derived again and found equal, and how many were only folded."""
 
     equal: int = 0
@@ -67,7 +67,7 @@ class Derived:
 
 
 @dataclass(frozen=True, slots=True)
-class Walked:
+class ChainSummary:
     """What the check of a partition's chains tells the re-derivation, if it found nothing wrong.
 
     Facts end before offset `end`. Commands before `position` are decided, and `last` is the id of the last of them.
@@ -99,7 +99,7 @@ class Share:
         return self.whose is None or self.whose.get(slot, 0) == self.number
 
 
-def shares(partition: int, partitions: int, walked: Walked, count: int) -> list[Share]:
+def shares(partition: int, partitions: int, walked: ChainSummary, count: int) -> list[Share]:
     """Divide a partition's slots into `count` shares with about equal numbers of facts."""
     whose: dict[str, int] = {}
     loads = [0] * count
@@ -168,9 +168,9 @@ class Derive:
         self._torn: dict[int, int] = {}
         self._holes: Mapping[int, Sequence[tuple[int, int]]] = {}
         self._awaited: dict[tuple[str, int], bytes] = {}
-        self.done = Derived()
+        self.done = DerivationCounts()
 
-    async def run(self, log: Facts, walked: Walked, told: OnProgress = silent) -> None:
+    async def run(self, log: Facts, walked: ChainSummary, told: OnProgress = silent) -> None:
         """Fold the facts whose commands are no longer kept, then derive the others."""
         share, decided = self._share, walked.position
         self._holes = walked.holes
@@ -182,21 +182,21 @@ class Derive:
             )
         at, oldest = first, Position(decided.epoch, first)
         while oldest > START and (expired := await facts.below(oldest, _PAGE)):
-            self._unexplained(expired, oldest)
+            self._fold_unexplained(expired, oldest)
         while at < decided.offset:
             commands = await log.commands(share.partition, at, _PAGE)
             mine = [command for command in commands if share.has(command.key) and command.offset < decided.offset]
-            self._state.expect(named(mine))
+            self._state.expect(identify_commands(mine))
             for command in mine:
                 await self._one(command, Position(decided.epoch, command.offset), facts, oldest)
             self._ends(commands, walked)
             at = commands[-1].offset + 1 if commands else decided.offset
             told(f"derive {share}", min(at, decided.offset) - first, decided.offset - first)
-        self._unexplained(await facts.below(None), oldest)
+        self._fold_unexplained(await facts.below(None), oldest)
         for stream, version in self._awaited:
             self._found.wrong(f"{stream}@{version} follows from its command, but is missing and was not erased")
 
-    def _ends(self, commands: Sequence[CommandRecord], walked: Walked) -> None:
+    def _ends(self, commands: Sequence[CommandRecord], walked: ChainSummary) -> None:
         """Check that the last decided command has the id that the facts name."""
         at = walked.position.offset - 1
         if self._share.number == 0 and commands and commands[0].offset <= at <= commands[-1].offset:
@@ -205,7 +205,7 @@ class Derive:
                 source = Position(walked.position.epoch, at)
                 self._found.wrong(f"the command at {source} is not the one that the facts name")
 
-    def _unexplained(self, records: Sequence[FactRecord], first: Position) -> None:
+    def _fold_unexplained(self, records: Sequence[FactRecord], first: Position) -> None:
         """Fold facts without a command, and report those that come from commands that should still be kept."""
         for record in records:
             if _source(record) >= first:
@@ -216,7 +216,7 @@ class Derive:
         records = await facts.below(Position(source.epoch, source.offset + 1))
         if records and _source(records[0]) < source:
             of = next((n for n, record in enumerate(records) if _source(record) >= source), len(records))
-            self._unexplained(records[:of], oldest)
+            self._fold_unexplained(records[:of], oldest)
             records = records[of:]
         identifier = command.headers.get("ce_id", "")
         for record in records:
@@ -227,7 +227,7 @@ class Derive:
         if slot >= 0 and slot not in self._torn:
             self._torn[slot] = self._tear(slot, 0, at, at)
         # If the facts before and after the erased ones name different rules, those of the erased ones are unknown.
-        unsure = not records and self._erased(slot) and facts.rules != self._held.hash
+        unsure = not records and self._is_next_erased(slot) and facts.rules != self._held.hash
         if slot >= 0 and at > self._torn[slot] and (command.value is None or unsure):
             following = max((int(r.headers["ordinal"]) + 1 for r in records), default=0)
             self._torn[slot] = self._tear(slot, at, max(at, following), at)
@@ -238,7 +238,7 @@ class Derive:
             for record in records:
                 self._fold(record)
             return
-        self._compare(self._decided(command, source, records), records, source)
+        self._compare(self._decide_again(command, source, records), records, source)
 
     def _tear(self, slot: int, first: int, below: int, now: int) -> int:
         """Return the ordinal of the last `Erased` that removed facts which cannot be derived; -1 if there is none.
@@ -259,13 +259,13 @@ class Derive:
                 below = max(below, erased)
         return top
 
-    def _decided(self, command: CommandRecord, source: Position, records: Sequence[FactRecord]) -> Sealed:
+    def _decide_again(self, command: CommandRecord, source: Position, records: Sequence[FactRecord]) -> Sealed:
         """Return the facts that a command gives.
 
         The rules are those that its facts name. If all its facts may have been erased, they are those of the facts
         around them. If it never had any, they are the first rules under which it gives none.
         """
-        left = records or self._erased(int(command.key))
+        left = records or self._is_next_erased(int(command.key))
         sealed: Sealed = []
         for rules in [self._held] if left else self._rules:
             try:
@@ -282,7 +282,7 @@ class Derive:
                 break
         return sealed
 
-    def _erased(self, slot: int) -> bool:
+    def _is_next_erased(self, slot: int) -> bool:
         """Return whether the next fact of a slot was erased."""
         holes, following = self._holes.get(slot, ()), self._state.slot(slot).ordinal
         at = bisect_left(holes, (following, -1))
@@ -293,7 +293,7 @@ class Derive:
         for fact, record in derived:
             actual = there.pop(record.key, None)
             if actual is None:
-                self._missing(fact)
+                self._note_missing(fact)
             elif actual.value != record.value or actual.headers != record.headers:
                 self._found.wrong(f"fact {record.key} is not what the command at {source} gives")
             else:
@@ -304,7 +304,7 @@ class Derive:
         for key in there:
             self._found.wrong(f"fact {key} does not follow from the command at {source}")
 
-    def _missing(self, fact: Fact) -> None:
+    def _note_missing(self, fact: Fact) -> None:
         """Note a derived fact that is not in the log: a later `Erased` must have its link."""
         self._awaited[fact.stream, fact.version] = fact.link
 

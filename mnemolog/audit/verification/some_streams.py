@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from mnemolog.audit.log_reader import Differences
 from mnemolog.audit.verification.chain_walk import Walk
-from mnemolog.audit.verification.stores import Folded, Project, row_differences
+from mnemolog.audit.verification.stores import FoldedViews, Project, row_differences
 from mnemolog.domain.ports.audit import StoredViews
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.records import FactRecord
@@ -27,7 +27,7 @@ class SomeStreams:
         """What differs in a row, by its key."""
         self._partition = partition
         self._walk = Walk(partition, partitions, self.of_log)
-        self._folded = Folded(project, dict)
+        self._folded = FoldedViews(project, dict)
 
     @property
     def offset(self) -> int:

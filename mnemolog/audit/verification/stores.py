@@ -33,7 +33,7 @@ _AT_ONCE = 1_000
 Project = Callable[[Fact], Sequence[Op]]
 
 
-class Folded:
+class FoldedViews:
     """The rows and places of one partition, folded from the log."""
 
     def __init__(self, project: Project, mapping: Callable[[], MutableMapping[str, Any]] = SpillingDict) -> None:
@@ -86,7 +86,7 @@ class Folded:
         return found
 
 
-async def compare(log: Facts, views: StoredViews, folded: Folded, partition: int, found: Differences) -> int:
+async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition: int, found: Differences) -> int:
     """Compare the stored views with the fold, and report differences; return the number of rows compared.
 
     1. Fold up to the checkpoint of the store, and compare everything.
@@ -124,7 +124,7 @@ async def compare(log: Facts, views: StoredViews, folded: Folded, partition: int
     return len(folded.rows)
 
 
-async def fold_to(log: Facts, folded: Folded, partition: int, offset: int) -> None:
+async def fold_to(log: Facts, folded: FoldedViews, partition: int, offset: int) -> None:
     """Fold on, up to an offset. Raises Malformed for a fact that cannot be read."""
     if folded.offset < offset:
         async for page in pages(log, partition, folded.offset, offset):
@@ -134,7 +134,7 @@ async def fold_to(log: Facts, folded: Folded, partition: int, offset: int) -> No
 
 
 async def row_differences(
-    views: StoredViews, folded: Folded, partition: int, rows: Sequence[str] | None
+    views: StoredViews, folded: FoldedViews, partition: int, rows: Sequence[str] | None
 ) -> dict[str, str]:
     """Return the differences of these rows, or of all, as sentences by key of the row."""
     wrong: dict[str, str] = {}
@@ -146,14 +146,14 @@ async def row_differences(
             if compared % _AT_ONCE == 0:
                 await asyncio.sleep(0)
             seen[row.key] = None
-            if text := _of_row(row, folded):
+            if text := _compare_row(row, folded):
                 wrong[row.key] = text
     missing = (key for key in (folded.rows if rows is None else rows) if key not in seen and key in folded.rows)
     return wrong | {key: f"row {key} is missing" for key in missing}
 
 
 async def _differences(
-    views: StoredViews, folded: Folded, partition: int, rows: Sequence[str] | None, indexes: Sequence[str] | None
+    views: StoredViews, folded: FoldedViews, partition: int, rows: Sequence[str] | None, indexes: Sequence[str] | None
 ) -> tuple[dict[str, str], dict[str, str]]:
     """Return the differences as sentences: by key of the row, and by name of the index."""
     wrong_rows = await row_differences(views, folded, partition, rows)
@@ -163,14 +163,14 @@ async def _differences(
     if indexes is None or indexes:
         async for index in views.indexes(partition, indexes):
             seen[index.name] = None
-            if text := _of_index(index, *wanted.get(index.name, (0, 0))):
+            if text := _compare_index(index, *wanted.get(index.name, (0, 0))):
                 wrong_indexes[index.name] = text
     left = (name for name in (wanted if indexes is None else indexes) if name not in seen and name in wanted)
     wrong_indexes |= {name: f"index {name} is missing" for name in left}
     return wrong_rows, wrong_indexes
 
 
-def _of_row(row: StoredRow, folded: Folded) -> str:
+def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
     wanted = folded.rows.get(row.key)
     if wanted is None:
         return f"row {row.key} exists, but not according to the log"
@@ -190,7 +190,7 @@ def _same(one: Mapping[str, Any], other: Mapping[str, Any], name: str) -> bool:
     )
 
 
-def _of_index(index: StoredIndex, digest: int, size: int) -> str:
+def _compare_index(index: StoredIndex, digest: int, size: int) -> str:
     if index.digest != digest:
         return f"index {index.name} does not have the members that the log gives it"
     if index.size != size:
@@ -227,7 +227,7 @@ class Memories:
     offset: int
 
 
-def memories(folded: Folded) -> Memories:
+def memories(folded: FoldedViews) -> Memories:
     """Return the memories in a fold."""
     wanted, gone = SpillingDict[ExpectedVector](), SpillingDict[int]()
     for key in folded.rows:
@@ -268,15 +268,15 @@ async def compare_vectors(
         if memory is None:
             if point.id not in late:
                 wrong[point.id] = f"vector {point.id} exists, but according to the log there is no such memory"
-        elif memory.offset < at[partition] and (text := _of_point(point, memory, vectors)):
+        elif memory.offset < at[partition] and (text := _compare_point(point, memory, vectors)):
             wrong[point.id] = text
         elif memory.offset < at[partition] and embed is not None:
             batch.append((point, memory.content))
         if embed is not None and len(batch) == _BATCH:
-            wrong |= _again(batch, embed)
+            wrong |= _compare_embeddings(batch, embed)
             batch = []
     if embed is not None and batch:
-        wrong |= _again(batch, embed)
+        wrong |= _compare_embeddings(batch, embed)
     for identifier, (partition, memory) in wanted.items():
         if memory.offset < at[partition]:
             wrong[identifier] = f"memory {identifier} has no vector"
@@ -289,7 +289,7 @@ async def compare_vectors(
     return compared
 
 
-def _of_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVectors) -> str:
+def _compare_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVectors) -> str:
     if point.version != memory.version:
         return f"vector {point.id} is of text version {point.version}, its memory has version {memory.version}"
     if (point.tenant, point.owner) != (memory.scope.tenant, vectors.owner(memory.scope)):
@@ -297,7 +297,7 @@ def _of_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVectors
     return ""
 
 
-def _again(batch: Sequence[tuple[StoredPoint, str]], embed: EmbedTexts) -> dict[str, str]:
+def _compare_embeddings(batch: Sequence[tuple[StoredPoint, str]], embed: EmbedTexts) -> dict[str, str]:
     vectors = embed([text for _, text in batch])
     return {
         point.id: f"vector {point.id} does not match its memory's text"

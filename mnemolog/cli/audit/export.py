@@ -6,8 +6,8 @@ import argparse
 import sys
 from pathlib import Path
 
-from mnemolog.audit.log_reader import About, collected
-from mnemolog.audit.past.history import owned
+from mnemolog.audit.log_reader import About, collect_records
+from mnemolog.audit.past.history import select_owned_facts
 from mnemolog.audit.transfer.copying import bring_in
 from mnemolog.audit.transfer.export import Chosen, ExportManifest, export, since, until
 from mnemolog.cli.terminal.moments import moment
@@ -15,8 +15,8 @@ from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.ports.usage import UsageScope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import Audited, audited, deployment
-from mnemolog.runtime.operator_reads import shown
+from mnemolog.runtime.deployment import AuditLog, deployment, open_audit_log
+from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
@@ -32,18 +32,18 @@ async def write(settings: Settings, options: argparse.Namespace) -> int:
     chosen = {name: value for name in _CHOICES if (value := getattr(options, name)) is not None}
     folder = _empty(options.folder)
     with Bar() as bar:
-        async with audited(settings) as here:
-            wanted = await _wanted(here, chosen)
+        async with open_audit_log(settings) as here:
+            wanted = await _resolve_selection(here, chosen)
             manifest = ExportManifest(to_text(now()), chosen)
             await export(here.log, here.partitions, folder, manifest, wanted, bar.tell)
     scope = UsageScope(options.agent, options.invoker, options.stream)
-    await shown(settings, {options.tenant: manifest.facts} if options.tenant else None, scope)
+    await record_reads(settings, {options.tenant: manifest.facts} if options.tenant else None, scope)
     part = "" if manifest.whole else ", a part of the log"
     sys.stdout.write(f"{manifest.facts:,} facts in {folder}{part}\n")
     return 0
 
 
-async def _wanted(here: Audited, chosen: dict[str, str]) -> Chosen:
+async def _resolve_selection(here: AuditLog, chosen: dict[str, str]) -> Chosen:
     about = About(stream=chosen.get("stream"), tenant=chosen.get("tenant"))
     wanted: Chosen = about.wants
     if "agent" in chosen or "invoker" in chosen:
@@ -51,8 +51,8 @@ async def _wanted(here: Audited, chosen: dict[str, str]) -> Chosen:
             message = "an owner is a --tenant, an --agent and an --invoker, without --stream"
             raise BadConfiguration(message)
         about = About(owner=(chosen["tenant"], chosen["agent"], chosen["invoker"]))
-        records = await collected(here.log, about.partitions(here.partitions), about.wants)
-        mine = {record.key for record in owned(records, chosen["agent"], chosen["invoker"])[0]}
+        records = await collect_records(here.log, about.partitions(here.partitions), about.wants)
+        mine = {record.key for record in select_owned_facts(records, chosen["agent"], chosen["invoker"])[0]}
         wanted = lambda record: record.key in mine  # noqa: E731 -- like `about.wants`
     for name, limited in _LIMITS.items():
         if name in chosen:

@@ -27,7 +27,7 @@ from mnemolog.audit.proof.signed_heads import HeadKey, claims, new_head
 from mnemolog.audit.verification.chain_walk import Walk, walk_on
 from mnemolog.domain.values.errors import Corrupt, MnemologError, Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import audited, deployment
+from mnemolog.runtime.deployment import deployment, open_audit_log
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.auditor_key import load_key, read_key
 from mnemolog.runtime.retention.erasure_proof import Inspector
@@ -42,7 +42,7 @@ async def sign(settings: Settings, options: argparse.Namespace) -> int:
     """Sign one head, store it and send it."""
     key = load_key(settings, make=True)
     old = read_key(options.old_key) if options.old_key else None
-    async with audited(settings) as here:
+    async with open_audit_log(settings) as here:
         signer = HeadSigner(settings, key, here.partitions)
         head = await signer.sign(here.log, old)
         await signer.send()
@@ -74,7 +74,7 @@ class Worker:
 
     async def run(self) -> None:
         """Sign on schedule. If something is unavailable, try again later; if the log is inconsistent, raise."""
-        async with audited(self._settings) as here:
+        async with open_audit_log(self._settings) as here:
             signer = HeadSigner(self._settings, self._key, here.partitions)
             while not self._stopping.is_set():
                 try:
@@ -143,7 +143,7 @@ class HeadSigner:
             mark = self._folder / f"sent-{hashlib.sha256(place.encode()).hexdigest()[:16]}"
             done = int(mark.read_text()) if mark.exists() else 0
             for number in range(done + 1, last + 1):
-                await _sent(place, self._file(number).read_bytes(), self._kafka)
+                await _send_document(place, self._file(number).read_bytes(), self._kafka)
                 mark.write_text(str(number))
 
     def _file(self, number: int) -> Path:
@@ -177,10 +177,10 @@ def _write(file: Path, raw: bytes) -> None:
     fresh.replace(file)
 
 
-async def _sent(place: str, raw: bytes, kafka: Mapping[str, Any]) -> None:
+async def _send_document(place: str, raw: bytes, kafka: Mapping[str, Any]) -> None:
     try:
         if place.startswith("kafka://"):
-            await _produced(place, raw, kafka)
+            await _produce_document(place, raw, kafka)
         elif place.startswith(("http://", "https://")):
             await _post_head(place, raw)
         else:
@@ -206,7 +206,7 @@ async def _post_head(url: str, head: bytes) -> None:
         raise OSError(message)
 
 
-async def _produced(place: str, raw: bytes, options: Mapping[str, Any]) -> None:
+async def _produce_document(place: str, raw: bytes, options: Mapping[str, Any]) -> None:
     from aiokafka import AIOKafkaProducer
     from aiokafka.errors import KafkaError
 
@@ -232,7 +232,7 @@ async def prove(settings: Settings, options: argparse.Namespace) -> int:
 
         found = await Inspector(where, count_rows, where.all_vectors).inspect(options.stream, options.event)
     unseen = [place.replace(f"{settings.data}{os.sep}", "") for place in found.unseen]  # outsiders read it
-    text = verifier.canonical(key.signed(found._replace(unseen=unseen).make_receipt(begun))).decode() + "\n"
+    text = verifier.canonical(key.sign_document(found._replace(unseen=unseen).make_receipt(begun))).decode() + "\n"
     if options.out is None:
         sys.stdout.write(text)
     else:

@@ -17,26 +17,26 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from mnemolog.audit.log_reader import About, collected
-from mnemolog.audit.past.being_erased import Hiding
-from mnemolog.audit.past.history import HistoryEntry, history, lines, owned
-from mnemolog.audit.past.state_at import Lost, Moment, PastRow, Then, replayed
+from mnemolog.audit.log_reader import About, collect_records
+from mnemolog.audit.past.being_erased import HidingReader
+from mnemolog.audit.past.history import HistoryEntry, history, lines, select_owned_facts
+from mnemolog.audit.past.state_at import LostEntry, Moment, PastRow, PastState, replay_state
 from mnemolog.cli.terminal.moments import instant, moment
 from mnemolog.cli.terminal.options import Subcommands, as_json, common, runtime, sub, verbs
-from mnemolog.cli.terminal.tables import escaped
+from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.aggregates.session import SessionCreated
 from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.usage import UsageRecord, UsageScope, UsageWanted
+from mnemolog.domain.ports.usage import UsageFilter, UsageRecord, UsageScope
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.streams import stream, tenant_of
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.projector import project
-from mnemolog.runtime.deployment import Audited, audited, deployment
-from mnemolog.runtime.operator_reads import shown
+from mnemolog.runtime.deployment import AuditLog, deployment, open_audit_log
+from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.sqlite import SqliteLog
@@ -46,17 +46,17 @@ async def replay(settings: Settings, options: argparse.Namespace) -> int:
     """Print what could be read then, and what of it has been erased since; return 1 if there was nothing."""
     if options.stream is None and options.tenant is None:
         options.tenant = find_only_tenant(settings)
-    about, moment = _asked(options)
+    about, moment = _parse_question(options)
     with Bar() as bar:
-        async with audited(settings) as here:
-            then = await replayed(here.log, here.partitions, about, moment, project, bar.tell)
+        async with open_audit_log(settings) as here:
+            then = await replay_state(here.log, here.partitions, about, moment, project, bar.tell)
     whose = options.tenant or tenant_of(options.stream or "")
-    await shown(settings, {whose: len(then.rows)} if whose and then.rows else {}, _scope(options))
+    await record_reads(settings, {whose: len(then.rows)} if whose and then.rows else {}, _scope(options))
     if options.json:
         for plain in [*(row.plain() for row in then.rows), *(lost.plain() for lost in then.lost)]:
-            sys.stdout.write(escaped(json.dumps(plain, ensure_ascii=False)) + "\n")
+            sys.stdout.write(escape_controls(json.dumps(plain, ensure_ascii=False)) + "\n")
     else:
-        sys.stdout.write(_said(then))
+        sys.stdout.write(_format_state(then))
     return 0 if then.rows or then.lost else 1
 
 
@@ -64,7 +64,7 @@ def _scope(options: argparse.Namespace) -> UsageScope:
     return UsageScope(options.agent, options.invoker, options.stream)
 
 
-def _asked(options: argparse.Namespace) -> tuple[About, Moment]:
+def _parse_question(options: argparse.Namespace) -> tuple[About, Moment]:
     then = moment("--as-of", options.as_of, until=True)
     owner = (options.tenant, options.agent, options.invoker)
     if options.stream is not None and owner == (None, None, None):
@@ -78,9 +78,9 @@ def _asked(options: argparse.Namespace) -> tuple[About, Moment]:
     raise BadConfiguration(message)
 
 
-def _said(then: Then) -> str:
-    lines = [_row(row) for row in then.rows] + [_lost(lost) for lost in then.lost]
-    return "".join(f"{escaped(line)}\n" for line in lines) or "there was nothing then\n"
+def _format_state(then: PastState) -> str:
+    lines = [_row(row) for row in then.rows] + [_format_lost(lost) for lost in then.lost]
+    return "".join(f"{escape_controls(line)}\n" for line in lines) or "there was nothing then\n"
 
 
 def _row(row: PastRow) -> str:
@@ -89,7 +89,7 @@ def _row(row: PastRow) -> str:
     return f"{kind:<8} {identifier}  {canonical_json.text({k: v for k, v in plain.items() if v is not None})}"
 
 
-def _lost(lost: Lost) -> str:
+def _format_lost(lost: LostEntry) -> str:
     by = lost.erased
     was = "was there" if lost.sure else "may have been there"
     about = lost.subject if lost.subject in lost.stream else f"{lost.stream} {lost.subject}"
@@ -104,13 +104,13 @@ async def show(settings: Settings, options: argparse.Namespace) -> int:
     """Print the matching entries, oldest first; return 1 if there are none."""
     if options.agent and options.invoker and options.tenant is None:
         options.tenant = find_only_tenant(settings)
-    about = asked(options)
-    async with audited(settings) as here:
+    about = parse_subject(options)
+    async with open_audit_log(settings) as here:
         entries, unknown = await _entries(here, about)
-    await shown(settings, Counter(tenant_of(entry.stream) for entry in entries), _scope(options))
+    await record_reads(settings, Counter(tenant_of(entry.stream) for entry in entries), _scope(options))
     for entry in entries:
         said = [json.dumps(entry.plain(), ensure_ascii=False)] if options.json else lines(entry)
-        sys.stdout.writelines(f"{escaped(line)}\n" for line in said)
+        sys.stdout.writelines(f"{escape_controls(line)}\n" for line in said)
     if unknown:
         plural = "streams" if unknown > 1 else "stream"
         sys.stderr.write(f"{unknown} {plural} in this owner's slot erased to the end: whose is not known any more\n")
@@ -120,7 +120,7 @@ async def show(settings: Settings, options: argparse.Namespace) -> int:
     return 0
 
 
-def asked(options: argparse.Namespace) -> About:
+def parse_subject(options: argparse.Namespace) -> About:
     """Return what the options ask about. Raises BadConfiguration unless it is exactly one thing."""
     owner = (options.tenant, options.agent, options.invoker)
     given = [options.stream is not None, any(part is not None for part in owner), options.command is not None]
@@ -136,24 +136,24 @@ def asked(options: argparse.Namespace) -> About:
     return About(owner=(tenant, agent, invoker))
 
 
-async def _entries(here: Audited, about: About) -> tuple[Sequence[HistoryEntry], int]:
+async def _entries(here: AuditLog, about: About) -> tuple[Sequence[HistoryEntry], int]:
     where = about.partitions(here.partitions)
     if about.command is not None:
         return await _of_command(here, where, about.command), 0
     if about.stream is not None and "/" in about.stream and isinstance(here.log, SqliteLog):
         return await _of_stream(here.log, about.stream), 0
-    hiding = Hiding(here.log)
-    records = await collected(hiding, where, about.wants)
+    hiding = HidingReader(here.log)
+    records = await collect_records(hiding, where, about.wants)
     await hiding.caught_up(where)
     if about.owner is not None:
-        mine, unknown = owned(records, *about.owner[1:])
+        mine, unknown = select_owned_facts(records, *about.owner[1:])
         return history(mine, hiding), unknown
     return [entry for entry in history(records, hiding) if entry.took or about.names(entry.stream, entry.subject)], 0
 
 
 async def _of_stream(log: SqliteLog, name: str) -> Sequence[HistoryEntry]:
     """Return a stream's entries. Read only this stream, and the facts that may hide its entries."""
-    records, hiding = _present(await log.stream(name)), Hiding(log)
+    records, hiding = _present(await log.stream(name)), HidingReader(log)
     hiding.learn([*records, *await log.owners_erased(tenant_of(name))])
     for fact in (decode_fact(record, linked=False) for record in records):
         if isinstance(fact.payload, SessionCreated):
@@ -161,18 +161,18 @@ async def _of_stream(log: SqliteLog, name: str) -> Sequence[HistoryEntry]:
     return history(records, hiding)
 
 
-async def _of_command(here: Audited, where: Sequence[int], command: str) -> Sequence[HistoryEntry]:
+async def _of_command(here: AuditLog, where: Sequence[int], command: str) -> Sequence[HistoryEntry]:
     """Return the changes by a command. Its streams are read whole, because a change also shows the earlier value."""
 
-    def touched(record: FactRecord) -> bool:
+    def is_touched(record: FactRecord) -> bool:
         if not record.value or "stream" not in record.headers:
             return False
         took = record.headers["ce_type"] in _ERASED and command.encode() in record.value
         return took or record.headers["command"] == command
 
-    streams = {record.headers["stream"] for record in await collected(here.log, where, touched)}
-    hiding = Hiding(here.log)
-    records = await collected(hiding, where, lambda record: record.headers.get("stream") in streams)
+    streams = {record.headers["stream"] for record in await collect_records(here.log, where, is_touched)}
+    hiding = HidingReader(here.log)
+    records = await collect_records(hiding, where, lambda record: record.headers.get("stream") in streams)
     await hiding.caught_up(where)
     return [entry for entry in history(_present(records), hiding) if entry.command == command]
 
@@ -186,7 +186,7 @@ _MOST = 1_000
 
 async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
     """Print the newest matching records, oldest first; return 1 if there are none."""
-    wanted = UsageWanted(
+    wanted = UsageFilter(
         options.tenant,
         options.agent,
         options.invoker,
@@ -204,7 +204,7 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
         more = await usage.count(wanted) - len(records) if len(records) == limit else 0
     for record in records:
         text = json.dumps(record.plain(), ensure_ascii=False) if options.json else _line(record)
-        sys.stdout.writelines(f"{escaped(line)}\n" for line in text.split("\n"))
+        sys.stdout.writelines(f"{escape_controls(line)}\n" for line in text.split("\n"))
     if more > 0:
         sys.stderr.write(f"{more} older records are not shown; see --limit\n")
     if not records:

@@ -30,15 +30,23 @@ from pathlib import Path
 from typing import Any
 
 from mnemolog.audit.log_reader import Differences, Facts, pages
-from mnemolog.audit.verification.partition import Apart, Check, SlotHead, Verified, derived, verified, walked
-from mnemolog.audit.verification.rederivation import Derived, Share, Walked, candidates, shares
-from mnemolog.audit.verification.stores import Folded, Memories, compare_vectors, memories
+from mnemolog.audit.verification.partition import (
+    Check,
+    ParallelVerifier,
+    PartitionReport,
+    SlotHead,
+    rederive_facts,
+    verify_partition,
+    walk_chains,
+)
+from mnemolog.audit.verification.rederivation import ChainSummary, DerivationCounts, Share, candidates, shares
+from mnemolog.audit.verification.stores import FoldedViews, Memories, compare_vectors, memories
 from mnemolog.domain.ports.audit import OnProgress, StoredViews
 from mnemolog.domain.text_files import text_of
 from mnemolog.domain.values.errors import Corrupt, Malformed, Unavailable
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import project
-from mnemolog.runtime.deployment import audited, deployment
+from mnemolog.runtime.deployment import deployment, open_audit_log
 from mnemolog.runtime.process import pool
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.search.model import load_embedder
@@ -87,39 +95,41 @@ async def verify(settings: Settings, options: argparse.Namespace) -> int:
     """Verify everything; return 1 if anything differs."""
     partitions = deployment(settings).partitions
     jobs = options.jobs or os.cpu_count() or 1
-    signed, results = _resumed(options.resume, _signed(options), partial(_task, settings, partitions))
-    task, heads = _task(settings, partitions, signed), _heads(signed)
+    signed, results = _load_progress(
+        options.resume, _read_signed_heads(options), partial(_identify_task, settings, partitions)
+    )
+    task, heads = _identify_task(settings, partitions, signed), _heads(signed)
     left = [partition for partition in range(partitions) if partition not in results]
     known: dict[int, Memories] = {}
 
-    def done(result: Verified) -> None:
+    def save_result(result: PartitionReport) -> None:
         results[result.partition] = result
-        _keep(options.resume, task, results)
+        _save_progress(options.resume, task, results)
 
     with Bar() as bar:
         if jobs > 1 and len(left) > 1:
             with pool.processes(min(jobs, len(left)), bar.tell) as several:
-                async for one in several.run(_whole, [(settings, partition, heads) for partition in left]):
-                    done(one)
+                async for one in several.run(_verify_in_process, [(settings, partition, heads) for partition in left]):
+                    save_result(one)
         else:
             for partition in left:
-                result, folded = await _one(settings, partition, heads, bar.tell, jobs)
+                result, folded = await _verify_one(settings, partition, heads, bar.tell, jobs)
                 known[partition] = memories(folded)
-                done(result)
+                save_result(result)
         found = Differences()
         for partition in sorted(results):
             found.add(results[partition].found)
         if any(one.rows is None for one in results.values()):
             vectors = "not compared: the log itself differs"
         else:
-            vectors = await _vectors(settings, options, known, partitions, found)
+            vectors = await _verify_vectors(settings, options, known, partitions, found)
     if options.resume is not None:
         options.resume.unlink(missing_ok=True)
     _report(list(results.values()), vectors, found, as_json=options.json)
     return 1 if found.count else 0
 
 
-def _signed(options: argparse.Namespace) -> _Signed:
+def _read_signed_heads(options: argparse.Namespace) -> _Signed:
     """Return the signed heads. Raises Corrupt if the heads themselves are invalid."""
     if options.heads is None:
         return ()
@@ -148,14 +158,14 @@ def _heads(signed: _Signed) -> Sequence[SlotHead]:
     return list({(claim.slot, claim.facts): claim for head in signed for claim in claims(head)}.values())
 
 
-async def _one(
+async def _verify_one(
     settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress, jobs: int = 1
-) -> tuple[Verified, Folded]:
-    async with audited(settings) as here, deployment(settings).views() as views:
+) -> tuple[PartitionReport, FoldedViews]:
+    async with open_audit_log(settings) as here, deployment(settings).views() as views:
         large = jobs > 1 and await here.log.end(partition) >= pool.SHARED_FROM
-        with shared(settings, here.partitions, jobs, told) if large else nullcontext() as apart:
+        with start_verifiers(settings, here.partitions, jobs, told) if large else nullcontext() as apart:
             check = replace(_check(settings, here.partitions, told), views=views, heads=heads, apart=apart)
-            return await verified(here.log, partition, check)
+            return await verify_partition(here.log, partition, check)
 
 
 def _check(settings: Settings, partitions: int, told: OnProgress) -> Check:
@@ -172,56 +182,62 @@ def _state(rules: Rules) -> State:
 
 
 @contextmanager
-def shared(settings: Settings, partitions: int, jobs: int, told: OnProgress) -> Iterator[Apart]:
+def start_verifiers(settings: Settings, partitions: int, jobs: int, told: OnProgress) -> Iterator[ParallelVerifier]:
     """Provide `jobs` processes that verify one partition together. They are started at once."""
     with pool.processes(jobs, told) as several:
-        yield _Shared(settings, partitions, jobs, several)
+        yield _PoolVerifier(settings, partitions, jobs, several)
 
 
 @dataclass(frozen=True, slots=True)
-class _Shared:
-    """Implements `Apart`: one process reads through the partition, then all decide commands again, each for a share."""
+class _PoolVerifier:
+    """One process reads through the partition, then all decide commands again, each for a share."""
 
     settings: Settings
     partitions: int
     jobs: int
     several: pool.Processes
 
-    async def walked(self, partition: int, heads: Sequence[SlotHead]) -> tuple[Verified, Walked]:
+    async def walk_chains(self, partition: int, heads: Sequence[SlotHead]) -> tuple[PartitionReport, ChainSummary]:
         """Read through a partition in one process."""
         (one,) = [one async for one in self.several.run(_walk, [(self.settings, partition, heads)])]
         return one
 
-    async def derived(self, partition: int, to: Walked) -> Sequence[tuple[Derived, Differences]]:
+    async def rederive_facts(self, partition: int, to: ChainSummary) -> Sequence[tuple[DerivationCounts, Differences]]:
         """Decide a partition's commands again, in all processes."""
         mine = shares(partition, self.partitions, to, self.jobs)
         return [one async for one in self.several.run(_derive, [(self.settings, share, to) for share in mine])]
 
 
-def _walk(settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress) -> tuple[Verified, Walked]:
-    async def walk() -> tuple[Verified, Walked]:
-        async with audited(settings) as here:
-            return await walked(here.log, partition, replace(_check(settings, here.partitions, told), heads=heads))
+def _walk(
+    settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress
+) -> tuple[PartitionReport, ChainSummary]:
+    async def walk() -> tuple[PartitionReport, ChainSummary]:
+        async with open_audit_log(settings) as here:
+            return await walk_chains(here.log, partition, replace(_check(settings, here.partitions, told), heads=heads))
 
     return asyncio.run(walk())
 
 
-def _derive(settings: Settings, share: Share, to: Walked, told: OnProgress) -> tuple[Derived, Differences]:
-    async def derive() -> tuple[Derived, Differences]:
-        async with audited(settings) as here:
-            return await derived(here.log, share, _check(settings, here.partitions, told), to)
+def _derive(
+    settings: Settings, share: Share, to: ChainSummary, told: OnProgress
+) -> tuple[DerivationCounts, Differences]:
+    async def derive() -> tuple[DerivationCounts, Differences]:
+        async with open_audit_log(settings) as here:
+            return await rederive_facts(here.log, share, _check(settings, here.partitions, told), to)
 
     return asyncio.run(derive())
 
 
-def _whole(settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress) -> Verified:
-    return asyncio.run(_one(settings, partition, heads, told))[0]
+def _verify_in_process(
+    settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress
+) -> PartitionReport:
+    return asyncio.run(_verify_one(settings, partition, heads, told))[0]
 
 
 # ---- vectors ---------------------------------------------------------------------------------------------------------
 
 
-async def _vectors(
+async def _verify_vectors(
     settings: Settings, options: argparse.Namespace, known: dict[int, Memories], partitions: int, found: Differences
 ) -> str:
     """Compare the vector index; return a sentence about the result."""
@@ -234,10 +250,10 @@ async def _vectors(
         return "not readable"
     try:
         embed = load_embedder(settings).embed if options.embed else None
-        async with audited(settings) as here, deployment(settings).views() as views:
+        async with open_audit_log(settings) as here, deployment(settings).views() as views:
             for partition in range(partitions):
                 if partition not in known:
-                    known[partition] = await _folded_again(here.log, views, partition)
+                    known[partition] = await _fold_memories(here.log, views, partition)
             count = await compare_vectors(here.log, index, known, found, embed)
     except Unavailable as error:
         return f"not compared: {error}"
@@ -246,9 +262,9 @@ async def _vectors(
     return f"{count:,} compared" + (" and embedded again" if options.embed else "")
 
 
-async def _folded_again(log: Facts, views: StoredViews, partition: int) -> Memories:
+async def _fold_memories(log: Facts, views: StoredViews, partition: int) -> Memories:
     """Fold the memories of a partition that was verified in another process, or before an interruption."""
-    folded = Folded(project)
+    folded = FoldedViews(project)
     at = await views.checkpoint(partition)
     end = at.offset if at else 0
     async for page in pages(log, partition, below=end):
@@ -260,20 +276,22 @@ async def _folded_again(log: Facts, views: StoredViews, partition: int) -> Memor
 # ---- what is kept and said -------------------------------------------------------------------------------------------
 
 
-def _task(settings: Settings, partitions: int, signed: _Signed) -> str:
+def _identify_task(settings: Settings, partitions: int, signed: _Signed) -> str:
     """Return a hash that identifies the log and the heads. The last head confirms all earlier ones."""
     log = deployment(settings).address
     last = signed[-1]["signature"] if signed else None
     return hashlib.sha256(repr((log, partitions, len(signed), last)).encode()).hexdigest()
 
 
-def _resumed(file: Path | None, signed: _Signed, task: Callable[[_Signed], str]) -> tuple[_Signed, dict[int, Verified]]:
+def _load_progress(
+    file: Path | None, signed: _Signed, task: Callable[[_Signed], str]
+) -> tuple[_Signed, dict[int, PartitionReport]]:
     """Return the heads to verify with, and the stored results. A new verification uses all heads."""
     if file is None or not file.exists():
         return signed, {}
     try:
         said = json.loads(file.read_text("utf-8"))
-        done = {int(p): _verified(one) for p, one in said["done"].items()}
+        done = {int(p): _parse_report(one) for p, one in said["done"].items()}
         begun = str(said["task"])
     except (OSError, ValueError, KeyError, TypeError) as error:
         message = f"{file} was not written by `mnemolog audit verify --resume`; name another file"
@@ -288,13 +306,13 @@ def _resumed(file: Path | None, signed: _Signed, task: Callable[[_Signed], str])
     return signed, {}
 
 
-def _verified(one: dict[str, Any]) -> Verified:
+def _parse_report(one: dict[str, Any]) -> PartitionReport:
     found = Differences(**one.pop("found"))
     heads = {int(slot): (int(size), str(root)) for slot, (size, root) in one.pop("heads").items()}
-    return Verified(**one, found=found, heads=heads)
+    return PartitionReport(**one, found=found, heads=heads)
 
 
-def _keep(file: Path | None, task: str, results: dict[int, Verified]) -> None:
+def _save_progress(file: Path | None, task: str, results: dict[int, PartitionReport]) -> None:
     if file is not None:
         fresh = file.with_name(f"{file.name}.new")
         text = json.dumps({"task": task, "done": {str(p): asdict(one) for p, one in results.items()}})
@@ -302,7 +320,7 @@ def _keep(file: Path | None, task: str, results: dict[int, Verified]) -> None:
         fresh.replace(file)
 
 
-def _report(results: Sequence[Verified], vectors: str, found: Differences, *, as_json: bool) -> None:
+def _report(results: Sequence[PartitionReport], vectors: str, found: Differences, *, as_json: bool) -> None:
     facts, derived, folded = (sum(getattr(one, name) for one in results) for name in ("facts", "derived", "folded"))
     rows = sum(one.rows or 0 for one in results)
     if as_json:

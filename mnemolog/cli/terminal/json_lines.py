@@ -15,7 +15,7 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.text_files import checked, why
+from mnemolog.domain.text_files import check_line, why
 from mnemolog.domain.values.errors import Malformed
 
 _ASIDE = ("#", "//", "```")
@@ -56,7 +56,7 @@ def _aside(line: str) -> bool:
 def _one(number: int, line: str) -> Document:
     """Parse the object in one line."""
     try:
-        text = checked(line, number).strip()
+        text = check_line(line, number).strip()
         if found := _FROM_A_SHEET.fullmatch(text):
             text = found[1].replace('""', '"')
         return Document(number, canonical_json.loads(text.rstrip(",")))
@@ -96,7 +96,7 @@ def _is_whole(line: str) -> bool:
 def _all(numbered: list[tuple[int, str]]) -> Iterator[Document]:
     """Parse an array, or objects over several lines. If there is a mistake, yield only that."""
     try:
-        text = "\n".join(checked(line, number) for number, line in numbered)
+        text = "\n".join(check_line(line, number) for number, line in numbered)
         found = list(_values(text))
     except Malformed as error:
         yield Document(numbered[0][0], why=f"{error}; nothing of the file was taken")

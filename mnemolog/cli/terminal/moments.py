@@ -39,7 +39,7 @@ _NOON = 12
 
 
 @dataclass(frozen=True, slots=True)
-class Understood:
+class ParsedTime:
     """A time (µs), and a text that says how the input was understood; empty if it was exact."""
 
     at: int
@@ -80,28 +80,28 @@ def moment(option: str, text: str, *, until: bool = False) -> Moment:
     return Moment(time=instant(option, text, until=until))
 
 
-def understood(text: str, now: int, *, until: bool = False, zone: tzinfo | None = None) -> Understood:
+def understood(text: str, now: int, *, until: bool = False, zone: tzinfo | None = None) -> ParsedTime:
     """Return the time in a text. `now` (µs) and `zone`, by default the machine's, are used to understand it.
 
     Raises ValueError.
     """
     written = " ".join(text.split())
     if written.isdecimal() and len(written) in {_SECONDS, _MILLISECONDS}:
-        return _told(int(written) * (1_000_000 if len(written) == _SECONDS else 1_000), zone)
+        return _describe_time(int(written) * (1_000_000 if len(written) == _SECONDS else 1_000), zone)
     exact = _exact(written)
     if exact is not None and exact.tzinfo is not None:
-        return Understood(from_datetime(exact))
-    said, zone = (written, zone) if exact is not None else _zoned(written, zone)
-    here = _shown(now, zone).replace(tzinfo=None)
+        return ParsedTime(from_datetime(exact))
+    said, zone = (written, zone) if exact is not None else _split_zone(written, zone)
+    here = _to_local_time(now, zone).replace(tzinfo=None)
     if said.lower() in {"now", ""}:
-        return _told(now, zone)
+        return _describe_time(now, zone)
     span = _span(said.lower(), here) if exact is None else _Span(exact)
     at = _at(span.begin, zone, late=until)
     if until and span.end is not None:
         at = _at(span.end, zone, late=False) - 1
         if _at(span.begin, zone, late=False) <= now <= at:
             at = now
-    return _told(at, zone)
+    return _describe_time(at, zone)
 
 
 def _exact(text: str) -> datetime | None:
@@ -119,7 +119,7 @@ def _exact(text: str) -> datetime | None:
         return None
 
 
-def _zoned(text: str, zone: tzinfo | None) -> tuple[str, tzinfo | None]:
+def _split_zone(text: str, zone: tzinfo | None) -> tuple[str, tzinfo | None]:
     """Split off the name of a time zone at the end."""
     before, _, last = text.rpartition(" ")
     if before and last.lower() in {"utc", "gmt", "z"}:
@@ -218,11 +218,11 @@ def _aware(shown: datetime, zone: tzinfo | None) -> datetime:
     return shown.astimezone() if zone is None else shown.replace(tzinfo=zone)
 
 
-def _shown(at: int, zone: tzinfo | None) -> datetime:
+def _to_local_time(at: int, zone: tzinfo | None) -> datetime:
     """Return the local time at a moment."""
     return (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=at)).astimezone(zone)
 
 
-def _told(at: int, zone: tzinfo | None) -> Understood:
-    shown = _shown(at, zone)
-    return Understood(at, f"{shown:%Y-%m-%d %H:%M:%S} {shown.tzname()}, which is {to_text(at)}")
+def _describe_time(at: int, zone: tzinfo | None) -> ParsedTime:
+    shown = _to_local_time(at, zone)
+    return ParsedTime(at, f"{shown:%Y-%m-%d %H:%M:%S} {shown.tzname()}, which is {to_text(at)}")

@@ -21,7 +21,7 @@ def out(parser: argparse.ArgumentParser) -> None:
 
 
 @contextmanager
-def kept(options: argparse.Namespace) -> Iterator[None]:
+def redirect_output(options: argparse.Namespace) -> Iterator[None]:
     """Write what is printed within the `with` block into the file in the options, if there is one.
 
     The file is created first, and deleted if the command fails. Raises Unavailable, also if the file exists already.

@@ -37,7 +37,7 @@ def line(*parts: tuple[str, str]) -> None:
     Console(highlight=False).print(shown, no_wrap=True, overflow="ellipsis")
 
 
-def escaped(line: str) -> str:
+def escape_controls(line: str) -> str:
     """Return a line with control characters escaped as in JSON, so that a line of JSON keeps its meaning."""
     if line.isprintable():
         return line

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from mnemolog.client.importer.items import Problem, Record
-from mnemolog.domain.text_files import checked, why
+from mnemolog.domain.text_files import check_line, why
 from mnemolog.domain.values.errors import Malformed
 
 MAX_RECORD = 128 << 20
@@ -77,7 +77,7 @@ class JsonStream:
         self._move_to(end)
         if not source.isascii():
             for number, text in enumerate(source.split("\n"), line):
-                checked(text, number)
+                check_line(text, number)
         return value
 
     def _decode(self, limit: int) -> tuple[Any, int]:

@@ -71,7 +71,7 @@ def _read_file(file: ExportFile, blocks: Iterator[bytes], source: Source) -> Ite
     suffix = file.path.suffix.lower()
     try:
         if suffix in NOTES:
-            lines = (text_files.checked(line, number) for number, line in enumerate(text_files.lines(blocks), 1))
+            lines = (text_files.check_line(line, number) for number, line in enumerate(text_files.lines(blocks), 1))
             yield from markdown.read_notes(lines, source.stem)
         elif suffix in TABLES:
             yield from read_records(read_table(text_files.lines(blocks)), source)

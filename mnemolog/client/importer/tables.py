@@ -12,7 +12,7 @@ from typing import Any
 
 from mnemolog.client.importer.fields import ROLE_FIELDS, TEXT_FIELDS
 from mnemolog.client.importer.items import Problem, Record
-from mnemolog.domain.text_files import checked
+from mnemolog.domain.text_files import check_line
 from mnemolog.domain.values.errors import Malformed
 
 _MEMORY_FIELDS = ("memory", "fact", "note")
@@ -36,7 +36,7 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
             cells = next(rows, None)
             if cells is None:
                 return
-            checked(separator.join(cells), line)
+            check_line(separator.join(cells), line)
         except (csv.Error, Malformed) as error:
             yield Problem(f"line {line}: the CSV cannot be read: {error}")
             continue

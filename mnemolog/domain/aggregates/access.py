@@ -20,7 +20,7 @@ from mnemolog.domain.aggregates.state import AccessState, Decision, DecisionCont
 from mnemolog.domain.integrity.signatures import RESERVED
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
-from mnemolog.domain.values.schema import Command, Name, Part, Payload, Target, sent
+from mnemolog.domain.values.schema import Command, Name, Part, Payload, Target, dump_given
 from mnemolog.domain.values.streams import single
 
 CredentialId = Annotated[str, Field(min_length=1, max_length=128, pattern=r"^[A-Za-z0-9._~-]+$")]
@@ -316,7 +316,7 @@ def create_client(seen: StateReader, case: DecisionContext, command: CreateClien
     target = command.target
     if target.client in _state(seen, case).clients:
         return Rejected(Reason.KEY_TAKEN, "a client with this id exists; revoke it first or choose another id")
-    payload = ClientCreated(client=target.client, secret_sha256=target.secret_sha256, **sent(command.parts[0]))
+    payload = ClientCreated(client=target.client, secret_sha256=target.secret_sha256, **dump_given(command.parts[0]))
     return [_draft(case, payload, part=0)]
 
 
@@ -332,7 +332,7 @@ def create_token(seen: StateReader, case: DecisionContext, command: CreateToken)
     target = command.target
     if target.token in _state(seen, case).tokens:
         return Rejected(Reason.KEY_TAKEN, "a token with this id exists")
-    payload = TokenCreated(token=target.token, token_sha256=target.token_sha256, **sent(command.parts[0]))
+    payload = TokenCreated(token=target.token, token_sha256=target.token_sha256, **dump_given(command.parts[0]))
     return [_draft(case, payload, part=0)]
 
 
@@ -350,7 +350,7 @@ def create_key(seen: StateReader, case: DecisionContext, command: CreateKey) -> 
         return Rejected(Reason.KEY_TAKEN, "a key with this id exists")
     if part.actor.startswith(RESERVED):
         return Rejected(Reason.INVALID, f"the actor of a key must not begin with {', '.join(RESERVED)}; name an agent")
-    return [_draft(case, KeyCreated(key=target.key, public_key=target.public_key, **sent(part)), part=0)]
+    return [_draft(case, KeyCreated(key=target.key, public_key=target.public_key, **dump_given(part)), part=0)]
 
 
 def revoke_key(seen: StateReader, case: DecisionContext, command: RevokeKey) -> Decision:

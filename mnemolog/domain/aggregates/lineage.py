@@ -21,7 +21,7 @@ Changed = Mapping[str, MemoryState | None]
 
 def read_members(seen: StateReader, lineage: str) -> dict[str, MemoryState]:
     """Return the members by stream, oldest first; none for the empty lineage of a memory that was not learned."""
-    rows = seen.owned(memory.lineage_mark(seen, lineage), LINEAGE_LIMIT) if lineage else ()
+    rows = seen.list_owned(memory.lineage_mark(seen, lineage), LINEAGE_LIMIT) if lineage else ()
     return {row.stream: state for row in rows if (state := memory.live(seen, row.stream))}
 
 

@@ -19,7 +19,14 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import Field
 
 from mnemolog.domain.aggregates import memory, message
-from mnemolog.domain.aggregates.session import EventDeleted, SessionDeleted, executed, no_session, readable, sequence_of
+from mnemolog.domain.aggregates.session import (
+    EventDeleted,
+    SessionDeleted,
+    draft_executions,
+    no_session,
+    readable,
+    sequence_of,
+)
 from mnemolog.domain.aggregates.session_commands import SessionTarget
 from mnemolog.domain.aggregates.space import SpaceDeleted, no_space
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, SessionState, SpaceState, StateReader
@@ -77,7 +84,7 @@ def execute(seen: StateReader, case: DecisionContext, command: ExecuteStrategy) 
     timer = None if kind in state.fired else deadline(state, kind)
     due = timer[0] if timer else 0
     if due and due <= min(command.target.as_of, case.at):
-        return executed(name, [kind])
+        return draft_executions(name, [kind])
     if (kind, due) in state.timers:
         return Rejected(Reason.NOT_DUE, f"the strategy {kind} is not due, and its timer says so")
     payload = StrategyRearmed(type=kind, due=to_text(due) if due else None)
@@ -128,18 +135,20 @@ def expire(seen: StateReader, case: DecisionContext, command: ExpireRecord) -> D
     if target.kind == "memory":
         name = stream(case.tenant, "memory", target.id)
         if memory.live(seen, name) is None:
-            return memory.missing()
-        (first,) = seen.written(name, None, 1)
-        return _kept(case, first.time, target.cutoff) or memory_erasure.purge(seen, case, name)
+            return memory.reject_missing()
+        (first,) = seen.list_facts(name, None, 1)
+        return _reject_unless_due(case, first.time, target.cutoff) or memory_erasure.purge(seen, case, name)
     found = message.readable(seen, case, target.id)
     if found is None:
-        return message.missing()
+        return message.reject_missing()
     _, written = found
     # What was learned stays, or a short retention of messages would empty the memory.
-    return _kept(case, written[0].time, target.cutoff) or message_erasure.purge(seen, case, target.id, alone=True)
+    return _reject_unless_due(case, written[0].time, target.cutoff) or message_erasure.purge(
+        seen, case, target.id, alone=True
+    )
 
 
-def _kept(case: DecisionContext, created: int, cutoff: int) -> Rejected | None:
+def _reject_unless_due(case: DecisionContext, created: int, cutoff: int) -> Rejected | None:
     if created < cutoff <= case.at:
         return None
     detail = f"this was created at {to_text(created)}; a cutoff of {to_text(cutoff)} does not reach it"
@@ -170,7 +179,7 @@ def hide(seen: StateReader, case: DecisionContext, command: Hide) -> Decision:
     if kind == "space":
         shown = found is not None and isinstance(found.body, SpaceState) and not found.body.deleted
         return [Draft(name, identifier, SpaceDeleted())] if shown else no_space()
-    if found is None or not isinstance(found.body, SessionState) or not _shown(seen, name, found.body):
+    if found is None or not isinstance(found.body, SessionState) or not _is_visible(seen, name, found.body):
         return no_session()
     if chosen is None:
         return [Draft(name, identifier, SessionDeleted())]
@@ -178,6 +187,6 @@ def hide(seen: StateReader, case: DecisionContext, command: Hide) -> Decision:
     return [Draft(name, chosen, EventDeleted())] if token is not None and token.live else no_session()
 
 
-def _shown(seen: StateReader, name: str, state: SessionState) -> bool:
+def _is_visible(seen: StateReader, name: str, state: SessionState) -> bool:
     space = seen.stream(stream(tenant_of(name), "space", state.space))
     return not state.deleted and space is not None and isinstance(space.body, SpaceState) and not space.body.deleted

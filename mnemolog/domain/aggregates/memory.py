@@ -36,8 +36,8 @@ from mnemolog.domain.values.schema import (
     Part,
     Payload,
     Target,
+    dump_given,
     nonempty,
-    sent,
 )
 from mnemolog.domain.values.streams import own_id, stream
 from mnemolog.domain.values.times import from_text
@@ -92,7 +92,7 @@ class MemoryChange(Part):
     metadata: Json | None = None
 
     @model_validator(mode="after")
-    def _something(self) -> Self:
+    def _require_change(self) -> Self:
         if not self.model_fields_set:
             message = "give content or metadata to change"
             raise ValueError(message)
@@ -303,7 +303,7 @@ def add(seen: StateReader, case: DecisionContext, command: AddMemory) -> Decisio
     """Add a memory. It is never rejected, as each memory has an id and a stream of its own."""
     del seen
     identifier = case.new_id(0)
-    payload = MemoryAdded(agent=command.target.agent, invoker=command.target.invoker, **sent(command.parts[0]))
+    payload = MemoryAdded(agent=command.target.agent, invoker=command.target.invoker, **dump_given(command.parts[0]))
     return [Draft(stream(case.tenant, "memory", identifier), identifier, payload, part=0)]
 
 
@@ -317,7 +317,7 @@ def put(seen: StateReader, case: DecisionContext, command: PutMemory) -> Decisio
         rare = nonempty(conversation=new.conversation) | expiry_change(state, new.expires)
         return [Draft(name, own_id(name), MemoryUpdated(content=new.content, metadata=new.metadata, **rare), part=0)]
     identifier = case.new_id(0)
-    payload = MemoryAdded(agent=target.agent, invoker=target.invoker, key=target.key, **sent(new))
+    payload = MemoryAdded(agent=target.agent, invoker=target.invoker, key=target.key, **dump_given(new))
     return [Draft(stream(case.tenant, "memory", identifier), identifier, payload, part=0)]
 
 
@@ -329,7 +329,7 @@ def expiry_change(state: MemoryState, expires: str | None) -> dict[str, Any]:
 def find_by_key(seen: StateReader, key: bytes, at: int) -> str | None:
     """Return the stream of the current memory with this mark of a key."""
     # There can be several while an erasure of the owner is not finished, or expired ones are not yet retired.
-    rows = seen.owned(key, _HIDDEN) if key else ()
+    rows = seen.list_owned(key, _HIDDEN) if key else ()
     return next((row.stream for row in reversed(rows) if current(seen, row.stream, at)), None)
 
 
@@ -348,10 +348,10 @@ def update(seen: StateReader, case: DecisionContext, command: UpdateMemory) -> D
     """Replace the given fields. The last writer wins, unless the command names an expected version."""
     name = stream(case.tenant, "memory", command.target.memory)
     if current(seen, name, case.at) is None:
-        return missing()
+        return reject_missing()
     if refusal := lost_update(seen, name, command.target.expected):
         return refusal
-    return [Draft(name, command.target.memory, MemoryUpdated(**sent(command.parts[0])), part=0)]
+    return [Draft(name, command.target.memory, MemoryUpdated(**dump_given(command.parts[0])), part=0)]
 
 
 def current(seen: StateReader, name: str, at: int) -> MemoryState | None:
@@ -368,6 +368,6 @@ def live(seen: StateReader, name: str) -> MemoryState | None:
     return None if ranges.is_erased(seen, found.body.owner, found.body.ordinal) else found.body
 
 
-def missing() -> Rejected:
+def reject_missing() -> Rejected:
     """Return the rejection for a memory that does not exist."""
     return Rejected(Reason.NOT_FOUND, "there is no memory with this id")

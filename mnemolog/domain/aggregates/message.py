@@ -33,7 +33,7 @@ from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import BATCH_LIMIT
-from mnemolog.domain.values.schema import Command, Id, Instant, Json, Name, Part, Payload, Target, sent
+from mnemolog.domain.values.schema import Command, Id, Instant, Json, Name, Part, Payload, Target, dump_given
 from mnemolog.domain.values.streams import stream, tenant_of
 
 MessageRole = Literal["USER", "ASSISTANT", "SYSTEM", "TOOL"]
@@ -251,7 +251,7 @@ def add(seen: StateReader, case: DecisionContext, command: AddMessage | AddMessa
     whose: dict[str, Any] = {"agent": target.agent, "invoker": target.invoker, "group": target.group}
     drafts = []
     for nth, part in enumerate(command.parts):
-        fields = sent(part)
+        fields = dump_given(part)
         if case.rules.learning and part.role in SPOKEN_ROLES and part.created is None:  # not for imports
             fields["learn"] = True
         drafts.append(Draft(name, entry(case.new_id(nth)), MessageAdded(**whose, number=number + nth, **fields), nth))
@@ -269,7 +269,7 @@ def readable(seen: StateReader, case: DecisionContext, message: str) -> tuple[st
     found = seen.stream(name) if name and tenant_of(name) == case.tenant else None
     if not name or found is None or not isinstance(found.body, GroupState):
         return None
-    written = seen.written(name, entry(message), FACT_LIMIT)
+    written = seen.list_facts(name, entry(message), FACT_LIMIT)
     return None if ranges.is_erased(seen, found.body.owner, written[0].ordinal) else (name, written)
 
 
@@ -284,6 +284,6 @@ def no_conversation() -> Rejected:
     return Rejected(Reason.NOT_FOUND, "there is no conversation of this name, user and agent")
 
 
-def missing() -> Rejected:
+def reject_missing() -> Rejected:
     """Return the rejection for a message that does not exist."""
     return Rejected(Reason.NOT_FOUND, "there is no message with this id")

@@ -29,7 +29,7 @@ from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import SLOTS
 from mnemolog.domain.values.outcomes import Reason, Rejected
-from mnemolog.domain.values.schema import Command, Id, Name, Part, Payload, Target, sent
+from mnemolog.domain.values.schema import Command, Id, Name, Part, Payload, Target, dump_given
 from mnemolog.domain.values.streams import own_id, stream
 
 THINGS = 10_000
@@ -152,7 +152,7 @@ class PersonErased(ranges.Erased):
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def held(seen: StateReader, slot: int, mark: bytes = b"") -> bytes:
+def make_hold_mark(seen: StateReader, slot: int, mark: bytes = b"") -> bytes:
     """Return the mark by which the state finds a slot's holds: those on one person's mark, or all if none is given."""
     return seen.mark("held", str(slot), mark.hex())
 
@@ -161,7 +161,7 @@ def evolve(seen: StateReader, state: PersonState | None, fact: Fact, delta: Delt
     """Return the state after one more fact, and index the person of a hold."""
     match fact.payload:
         case PersonHeld() as said:
-            marks = tuple(held(seen, fact.slot, mark) for mark in _marks(seen, fact.tenant, said))
+            marks = tuple(make_hold_mark(seen, fact.slot, mark) for mark in _marks(seen, fact.tenant, said))
             for mark in marks:
                 delta.owned[mark, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
             return PersonState(marks, fact.ordinal, "hold")
@@ -188,9 +188,11 @@ def _marks(seen: StateReader, tenant: str, said: PersonHeld) -> Iterator[bytes]:
 
 def erase(seen: StateReader, case: DecisionContext, command: ErasePerson) -> Decision:
     """Record that a person is to be erased, unless a legal hold forbids it."""
-    if seen.owned(held(seen, case.slot, seen.mark("user", case.tenant, command.target.user)), 1):
+    if seen.list_owned(make_hold_mark(seen, case.slot, seen.mark("user", case.tenant, command.target.user)), 1):
         return is_held()
-    return [_begun(case, PersonErasing(user=command.target.user, **{"things": [], **sent(command.parts[0])}))]
+    return [
+        _draft_note(case, PersonErasing(user=command.target.user, **{"things": [], **dump_given(command.parts[0])}))
+    ]
 
 
 def hold(seen: StateReader, case: DecisionContext, command: HoldPerson) -> Decision:
@@ -198,7 +200,7 @@ def hold(seen: StateReader, case: DecisionContext, command: HoldPerson) -> Decis
     del seen
     (part,) = command.parts
     payload = PersonHeld(user=command.target.user, reason=part.reason, agents=part.agents)
-    return [_begun(case, payload)]
+    return [_draft_note(case, payload)]
 
 
 def close(seen: StateReader, case: DecisionContext, command: ClosePerson) -> Decision:
@@ -207,8 +209,8 @@ def close(seen: StateReader, case: DecisionContext, command: ClosePerson) -> Dec
     found = seen.stream(name)
     if found is None or not isinstance(found.body, PersonState):
         return Rejected(Reason.NOT_FOUND, "there is no hold or erasure of a person with this id, or it has ended")
-    took = ranges.took(seen, case, seen.written(name, None, 1))
-    listed = {"things": [], **sent(command.parts[0])}
+    took = ranges.summarize_erased(seen, case, seen.list_facts(name, None, 1))
+    listed = {"things": [], **dump_given(command.parts[0])}
     return [Draft(name, own_id(name), PersonErased(took=took, ended=True, ends=found.body.what, **listed))]
 
 
@@ -218,6 +220,6 @@ def is_held() -> Rejected:
     return Rejected(Reason.HELD, detail)
 
 
-def _begun(case: DecisionContext, payload: Payload) -> Draft:
+def _draft_note(case: DecisionContext, payload: Payload) -> Draft:
     identifier = case.new_id(0)
     return Draft(stream(case.tenant, "person", identifier), identifier, payload)

@@ -11,7 +11,7 @@ from pydantic import Field, model_validator
 
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Delta, Draft, PolicyState, StateReader
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.schema import Command, Part, Payload, Target, sent
+from mnemolog.domain.values.schema import Command, Part, Payload, Target, dump_given
 from mnemolog.domain.values.streams import single
 
 Days = Annotated[int, Field(ge=0, le=1_000_000)]
@@ -29,7 +29,7 @@ class RetentionChange(Part):
     usage_log_days: Days | None = None
 
     @model_validator(mode="after")
-    def _something(self) -> Self:
+    def _require_change(self) -> Self:
         if not self.model_fields_set:
             message = "give message_days, memory_days or usage_log_days to change"
             raise ValueError(message)
@@ -57,10 +57,10 @@ def evolve(seen: StateReader, state: PolicyState | None, fact: Fact, delta: Delt
     """Return the policy after one more fact."""
     del seen, delta
     state = state or PolicyState()
-    return state._replace(**sent(fact.payload)) if isinstance(fact.payload, RetentionSet) else state
+    return state._replace(**dump_given(fact.payload)) if isinstance(fact.payload, RetentionSet) else state
 
 
 def set_retention(seen: StateReader, case: DecisionContext, command: SetRetention) -> Decision:
     """Set what was given; any value may follow any other."""
     del seen
-    return [Draft(single(case.tenant, "policy"), "policy", RetentionSet(**sent(command.parts[0])), part=0)]
+    return [Draft(single(case.tenant, "policy"), "policy", RetentionSet(**dump_given(command.parts[0])), part=0)]

@@ -53,7 +53,7 @@ def retire(seen: StateReader, case: DecisionContext, command: RetireMemory) -> D
     """Retire a current memory. What it had replaced stays replaced."""
     name = stream(case.tenant, "memory", command.target.memory)
     if memory.current(seen, name, case.at) is None:
-        return memory.missing()
+        return memory.reject_missing()
     draft = Draft(name, own_id(name), MemoryRetired(why="removed"))
     return memory.lost_update(seen, name, command.target.expected) or [draft]
 
@@ -63,7 +63,7 @@ def retire_expired(seen: StateReader, case: DecisionContext, command: RetireExpi
     name = stream(case.tenant, "memory", command.target.memory)
     state = memory.live(seen, name)
     if state is None or state.retired:
-        return memory.missing()
+        return memory.reject_missing()
     if state.is_current(min(command.target.cutoff, case.at)):
         return Rejected(Reason.NOT_DUE, "this memory has not expired by the cutoff")
     return [Draft(name, own_id(name), MemoryRetired(why="expired"))]

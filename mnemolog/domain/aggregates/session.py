@@ -37,12 +37,19 @@ from mnemolog.domain.aggregates.state import (
     SessionState,
     StateReader,
 )
-from mnemolog.domain.aggregates.strategy import ExtractionCompleted, StrategyRearmed, counted, default, folded, refusal
+from mnemolog.domain.aggregates.strategy import (
+    ExtractionCompleted,
+    StrategyRearmed,
+    default,
+    find_due_by_count,
+    fold_strategies,
+    refusal,
+)
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import Rules, count_tokens
-from mnemolog.domain.values.schema import Json, Payload, sent
+from mnemolog.domain.values.schema import Json, Payload, dump_given
 from mnemolog.domain.values.streams import own_id, stream
 from mnemolog.domain.values.times import from_text
 
@@ -156,11 +163,11 @@ def evolve(seen: StateReader, state: SessionState | None, fact: Fact, delta: Del
                 key=key,
                 version=1,
                 created=fact.time,
-                strategies=folded(seen, created.lifecycle_strategies),
+                strategies=fold_strategies(seen, created.lifecycle_strategies),
             )
         case SessionUpdated(version=version) as change:
             if "lifecycle_strategies" in change.model_fields_set:
-                state = state._replace(strategies=folded(seen, change.lifecycle_strategies), timers=())
+                state = state._replace(strategies=fold_strategies(seen, change.lifecycle_strategies), timers=())
             return state._replace(version=version)
         case SessionDeleted():
             free(seen, state.key, fact, delta)
@@ -249,7 +256,7 @@ def create(seen: StateReader, case: DecisionContext, command: CreateSession) -> 
     if refused := refusal(seen, None, strategies, case.rules):
         return refused
     identifier = case.new_id(0)
-    body = sent(new) | {"lifecycle_strategies": strategies}
+    body = dump_given(new) | {"lifecycle_strategies": strategies}
     payload = SessionCreated(space=command.target.space, **body)
     return [Draft(stream(case.tenant, "session", identifier), identifier, payload, part=0)]
 
@@ -266,12 +273,12 @@ def update(seen: StateReader, case: DecisionContext, command: UpdateSession) -> 
         return Rejected(Reason.VERSION_MISMATCH, detail)
     if change.lifecycle_strategies and (refused := refusal(seen, state, change.lifecycle_strategies, case.rules)):
         return refused
-    payload = SessionUpdated(version=state.version + 1, **sent(change))
+    payload = SessionUpdated(version=state.version + 1, **dump_given(change))
     name = _stream(case, command.target)
     draft = Draft(name, command.target.session, payload, part=0)
     if change.lifecycle_strategies:
-        state = state._replace(strategies=folded(seen, change.lifecycle_strategies))
-    return [draft, *executed(name, counted(state, state.events, state.tokens))]
+        state = state._replace(strategies=fold_strategies(seen, change.lifecycle_strategies))
+    return [draft, *draft_executions(name, find_due_by_count(state, state.events, state.tokens))]
 
 
 def delete(seen: StateReader, case: DecisionContext, command: DeleteSession) -> Decision:
@@ -291,8 +298,10 @@ def append(seen: StateReader, case: DecisionContext, command: AppendEvents) -> D
         return refused
     name = _stream(case, command.target)
     tokens = [_tokens(event.body, case.rules) for event in command.parts]
-    drafts = [_appended(name, state.next + i, event, i, tokens[i]) for i, event in enumerate(command.parts)]
-    return drafts + executed(name, counted(state, state.events + len(drafts), state.tokens + sum(tokens)))
+    drafts = [_draft_event(name, state.next + i, event, i, tokens[i]) for i, event in enumerate(command.parts)]
+    return drafts + draft_executions(
+        name, find_due_by_count(state, state.events + len(drafts), state.tokens + sum(tokens))
+    )
 
 
 def change_events(seen: StateReader, case: DecisionContext, command: UpdateEvents) -> Decision:
@@ -306,12 +315,12 @@ def change_events(seen: StateReader, case: DecisionContext, command: UpdateEvent
             return refused
     if refused := _foreign_emitter(seen, state, (c.emitter for c in command.parts if c.emitter)):
         return refused
-    drafts = [_changed(name, change, i, case.rules) for i, change in enumerate(command.parts)]
+    drafts = [_draft_event_update(name, change, i, case.rules) for i, change in enumerate(command.parts)]
     more = 0
     for change in command.parts:
         if "body" in change.model_fields_set and (token := seen.token(name, change.sequence_id)):
             more += _tokens(change.body, case.rules) - token.tokens
-    return drafts + executed(name, counted(state, state.events, state.tokens + more))
+    return drafts + draft_executions(name, find_due_by_count(state, state.events, state.tokens + more))
 
 
 def delete_event(seen: StateReader, case: DecisionContext, command: DeleteEvent) -> Decision:
@@ -326,7 +335,7 @@ def delete_event(seen: StateReader, case: DecisionContext, command: DeleteEvent)
     return [Draft(name, entry(command.target.sequence), EventDeleted())]
 
 
-def executed(name: str, kinds: Iterable[str]) -> list[Draft]:
+def draft_executions(name: str, kinds: Iterable[str]) -> list[Draft]:
     """Return the drafts for executed strategies of these types; a soft deletion also hides the session."""
     drafts = [Draft(name, own_id(name), StrategyExecuted(type=kind)) for kind in kinds]
     if drafts and drafts[-1].payload == StrategyExecuted(type="soft_delete"):
@@ -373,13 +382,13 @@ def _unchangeable(token: EventToken | None, change: EventChange) -> Rejected | N
     return None
 
 
-def _appended(name: str, sequence: int, event: NewEvent, part: int, tokens: int) -> Draft:
-    payload = EventAppended(body=event.body, type=event.type, emitter=sent(event.emitter), tokens=tokens)
+def _draft_event(name: str, sequence: int, event: NewEvent, part: int, tokens: int) -> Draft:
+    payload = EventAppended(body=event.body, type=event.type, emitter=dump_given(event.emitter), tokens=tokens)
     return Draft(name, entry(sequence), payload, part)
 
 
-def _changed(name: str, change: EventChange, part: int, rules: Rules) -> Draft:
-    fields = sent(change)
+def _draft_event_update(name: str, change: EventChange, part: int, rules: Rules) -> Draft:
+    fields = dump_given(change)
     sequence = fields.pop("sequence_id")
     fields.pop("created_at", None)
     if "body" in fields:

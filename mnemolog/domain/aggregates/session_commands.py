@@ -9,7 +9,7 @@ from typing import Annotated, Any, ClassVar, Self
 
 from pydantic import AfterValidator, Field, WithJsonSchema, field_validator, model_validator
 
-from mnemolog.domain.aggregates.strategy import checked
+from mnemolog.domain.aggregates.strategy import check_strategy
 from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.domain.values.schema import Command, Id, Json, Name, Part, Target
 
@@ -19,7 +19,7 @@ DeduplicationKey = Annotated[str, Field(min_length=1, max_length=72)]
 EventType = Annotated[str, Field(min_length=1, max_length=200)]
 SequenceId = Annotated[int, Field(ge=0, lt=1 << 53)]
 """An event's number. The limit is the largest integer that all stores and JSON readers represent exactly."""
-Strategies = Annotated[list[Annotated[dict[str, Any], AfterValidator(checked)]], Field(max_length=5)]
+Strategies = Annotated[list[Annotated[dict[str, Any], AfterValidator(check_strategy)]], Field(max_length=5)]
 
 
 class InSpace(Target):
@@ -85,7 +85,7 @@ class EventChange(Part):
     created_at: str | None = None
 
     @model_validator(mode="after")
-    def _something(self) -> Self:
+    def _require_change(self) -> Self:
         if not self.model_fields_set & {"body", "type", "emitter"}:
             message = "give body, type or emitter to change"
             raise ValueError(message)
@@ -118,7 +118,7 @@ class SessionChange(Part):
     lifecycle_strategies: Annotated[Strategies, Field(min_length=1)] = []
 
     @model_validator(mode="after")
-    def _something(self) -> Self:
+    def _require_change(self) -> Self:
         if not self.model_fields_set:
             message = "give description, metadata or lifecycle_strategies to change"
             raise ValueError(message)

@@ -16,7 +16,7 @@ from mnemolog.domain.aggregates.state import Decision, DecisionContext, Delta, D
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
-from mnemolog.domain.values.schema import Command, Name, Part, Payload, Target, sent
+from mnemolog.domain.values.schema import Command, Name, Part, Payload, Target, dump_given
 from mnemolog.domain.values.streams import own_id, stream
 
 _URL = re.compile(r"(?ai:https?)://[^\s/?#]+\S*")
@@ -61,7 +61,7 @@ class SpaceChange(Part):
     custom_instructions: Instructions | None = None
 
     @model_validator(mode="after")
-    def _something(self) -> Self:
+    def _require_change(self) -> Self:
         if not self.model_fields_set:
             message = "give a field to change"
             raise ValueError(message)
@@ -178,7 +178,7 @@ def create(seen: StateReader, case: DecisionContext, command: CreateSpace) -> De
         detail = "another memory space of this user has this deduplication key; use that one or choose another key"
         return Rejected(Reason.KEY_TAKEN, detail, existing)
     identifier = case.new_id(0)
-    payload = SpaceCreated(user=command.target.user, **sent(new))
+    payload = SpaceCreated(user=command.target.user, **dump_given(new))
     return [Draft(stream(case.tenant, "space", identifier), identifier, payload, part=0)]
 
 
@@ -186,7 +186,7 @@ def update(seen: StateReader, case: DecisionContext, command: UpdateSpace) -> De
     """Change a space; the last writer of a field wins."""
     if not readable_space(seen, case, command.target):
         return no_space()
-    payload = SpaceUpdated(**sent(command.parts[0]))
+    payload = SpaceUpdated(**dump_given(command.parts[0]))
     return [Draft(stream(case.tenant, "space", command.target.space), command.target.space, payload, part=0)]
 
 

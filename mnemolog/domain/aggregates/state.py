@@ -259,7 +259,7 @@ class StateReader(Protocol):
         """Tell whether an acceptance with this ordinal is older than the newest `size` of its slot."""
         ...
 
-    def written(self, stream: str, subject: str | None, limit: int) -> Sequence[Written]:
+    def list_facts(self, stream: str, subject: str | None, limit: int) -> Sequence[Written]:
         """Return the first facts of a stream (of one entry if `subject` is given) that are not erased."""
         ...
 
@@ -267,7 +267,7 @@ class StateReader(Protocol):
         """Return those of a stream's facts with these versions that are not erased."""
         ...
 
-    def owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
+    def list_owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
         """Return the first things, by ordinal, with a mark: an owner's, a space's, or that of a memory's key."""
         ...
 

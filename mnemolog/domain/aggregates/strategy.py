@@ -84,7 +84,7 @@ class ExtractionCompleted(Payload):
     TYPE: ClassVar[str] = "session.extraction-completed.v1"
 
 
-def checked(strategy: dict[str, Any]) -> dict[str, Any]:
+def check_strategy(strategy: dict[str, Any]) -> dict[str, Any]:
     """Return a strategy unchanged. Raises pydantic's ValidationError if it is not valid."""
     LifecycleStrategy.model_validate(strategy)
     return strategy
@@ -95,7 +95,7 @@ def default(rules: Rules) -> dict[str, Any]:
     return {"type": "soft_delete", "trigger": {"ttl": rules.default_ttl}}
 
 
-def folded(seen: StateReader, strategies: Sequence[dict[str, Any]]) -> tuple[Strategy, ...]:
+def fold_strategies(seen: StateReader, strategies: Sequence[dict[str, Any]]) -> tuple[Strategy, ...]:
     """Return what the state stores of these strategies."""
     out = []
     for strategy in strategies:
@@ -106,7 +106,7 @@ def folded(seen: StateReader, strategies: Sequence[dict[str, Any]]) -> tuple[Str
     return tuple(out)
 
 
-def counted(state: SessionState, events: int, tokens: int) -> tuple[str, ...]:
+def find_due_by_count(state: SessionState, events: int, tokens: int) -> tuple[str, ...]:
     """Return the types of strategies that are due at these counts of events and tokens, extraction first.
 
     The counts come from the facts, so a new rule for counting does not change earlier decisions.
@@ -139,7 +139,7 @@ def refusal(
     seen: StateReader, state: SessionState | None, new: Sequence[dict[str, Any]], rules: Rules
 ) -> Rejected | None:
     """Return a rejection if these strategies cannot replace the session's: `never` is off, or one was executed."""
-    wanted = folded(seen, new)
+    wanted = fold_strategies(seen, new)
     had = state.strategies if state else ()
     unending = {s.type for s in had if s.trigger == "never"}
     if not rules.never_allowed and any(s.trigger == "never" and s.type not in unending for s in wanted):

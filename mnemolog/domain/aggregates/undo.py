@@ -93,7 +93,7 @@ def undo(seen: StateReader, case: DecisionContext, command: Undo) -> Decision:
         name = stream(case.tenant, "memory", step.memory)
         state = changed.get(name) or memory.live(seen, name)
         if state is None or state.owner != owner:
-            return memory.missing()
+            return memory.reject_missing()
         if refusal := memory.lost_update(seen, name, step.expected):
             return refusal
         payload = make_payload(step, state, command.target.undo)

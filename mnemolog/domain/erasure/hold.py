@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mnemolog.domain.aggregates import maintenance, memory, message, session_commands, space
-from mnemolog.domain.aggregates.person import held, is_held
+from mnemolog.domain.aggregates.person import is_held, make_hold_mark
 from mnemolog.domain.aggregates.state import (
     DecisionContext,
     GroupState,
@@ -29,13 +29,15 @@ _SESSIONS = 10_000
 def refusal(seen: StateReader, case: DecisionContext, command: Command) -> Rejected | None:
     """Return a rejection if the command deletes data under a legal hold, otherwise None."""
     about = _about(command)
-    if about is None or not seen.owned(held(seen, case.slot), 1):
+    if about is None or not seen.list_owned(make_hold_mark(seen, case.slot), 1):
         return None
     if isinstance(command, owner.EraseOwner | message.DeleteConversation):
         marks = iter([memory.owner_mark(seen, case.tenant, command.target.agent, command.target.invoker)])
     else:
         marks = _marks(seen, case, *about)
-    return is_held() if any(seen.owned(held(seen, case.slot, mark), 1) for mark in marks if mark) else None
+    return (
+        is_held() if any(seen.list_owned(make_hold_mark(seen, case.slot, mark), 1) for mark in marks if mark) else None
+    )
 
 
 def _about(command: Command) -> tuple[str, str] | None:  # noqa: PLR0911 -- a case for each deletion
@@ -81,7 +83,7 @@ def _marks(seen: StateReader, case: DecisionContext, kind: str, identifier: str)
                 yield above.body.owner
         case SpaceState(owner=mark):
             yield mark
-            for row in seen.owned(space.inside(seen, identifier), _SESSIONS):
+            for row in seen.list_owned(space.inside(seen, identifier), _SESSIONS):
                 session = seen.stream(row.stream)
                 if session and isinstance(session.body, SessionState):
                     yield from session.body.participants

@@ -20,7 +20,7 @@ def delete(seen: StateReader, case: DecisionContext, command: DeleteMemory) -> D
     """Erase a memory, current or retired."""
     name = stream(case.tenant, "memory", command.target.memory)
     if memory.live(seen, name) is None:
-        return memory.missing()
+        return memory.reject_missing()
     return memory.lost_update(seen, name, command.target.expected) or purge(seen, case, name)
 
 
@@ -28,7 +28,7 @@ def purge(seen: StateReader, case: DecisionContext, name: str, *, alone: bool = 
     """Erase a memory, and unless `alone` its predecessors."""
     state = memory.live(seen, name)
     if state is None:
-        return memory.missing()
+        return memory.reject_missing()
     earlier = [] if alone else lineage.find_predecessors(lineage.read_members(seen, state.lineage), name)
     return purge_many(seen, case, [name, *earlier], ranges.room())
 
@@ -40,11 +40,11 @@ def purge_many(
     drafts = []
     for name in names:
         cause = nonempty(with_piece=with_source and _get_piece(seen, name))
-        written = seen.written(name, None, room + 1)
+        written = seen.list_facts(name, None, room + 1)
         if len(written) > room:
             drafts.append(Draft(name, own_id(name), MemoryDeleted(**cause)))
         else:
-            took = ranges.took(seen, case, written)
+            took = ranges.summarize_erased(seen, case, written)
             drafts.append(Draft(name, own_id(name), MemoryErased(took=took, ended=True, **cause)))
             room -= len(written)
     return [*drafts, *lineage.settle_lineages(seen, dict.fromkeys(names))]
@@ -61,7 +61,7 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
     name = stream(case.tenant, "memory", target.id)
     found = seen.stream(name)
     if found is None or not isinstance(found.body, MemoryState):
-        return memory.missing()
+        return memory.reject_missing()
     if memory.live(seen, name) is None:
         return [erase_first(seen, case, name, ranges.room(target))[0]]
     if target.cutoff is None or found.body.retired in {"", "replaced"}:
@@ -74,4 +74,6 @@ def erase_first(seen: StateReader, case: DecisionContext, name: str, room: int) 
     written, all_of_it = ranges.reach(seen, name, None)
     some = written[:room]
     ended = all_of_it and len(some) == len(written)
-    return Draft(name, own_id(name), MemoryErased(took=ranges.took(seen, case, some), ended=ended)), len(some)
+    return Draft(name, own_id(name), MemoryErased(took=ranges.summarize_erased(seen, case, some), ended=ended)), len(
+        some
+    )

@@ -28,7 +28,7 @@ def purge(seen: StateReader, case: DecisionContext, identifier: str, *, alone: b
     """Erase a message, and unless `alone` the memories of its piece."""
     found = message.readable(seen, case, identifier)
     if found is None:
-        return message.missing()
+        return message.reject_missing()
     name, written = found
     status = message.read_status(seen, message.entry(identifier))
     erased = erase_messages(seen, case, name, [written] if status else [[fact] for fact in written])
@@ -55,7 +55,7 @@ def erase_messages(seen: StateReader, case: DecisionContext, name: str, messages
     state = found.body if found and isinstance(found.body, GroupState) else GroupState()
     live = state.live - len(messages)
     subject = messages[0][0].subject if len(messages) == 1 else own_id(name)
-    took = ranges.took(seen, case, sorted(fact for facts in messages for fact in facts))
+    took = ranges.summarize_erased(seen, case, sorted(fact for facts in messages for fact in facts))
     return Draft(name, subject, MessageErased(took=took, ended=live == 0, next=state.next, live=live))
 
 
@@ -63,7 +63,7 @@ def list_facts(seen: StateReader, name: str, added: Written) -> Sequence[Written
     """Return all facts of the message that a fact has added."""
     if message.read_status(seen, added.subject) is None:
         return [added]
-    return seen.written(name, added.subject, message.FACT_LIMIT)
+    return seen.list_facts(name, added.subject, message.FACT_LIMIT)
 
 
 def _first_messages(seen: StateReader, name: str) -> list[Sequence[Written]]:
@@ -85,4 +85,4 @@ def _first_messages(seen: StateReader, name: str) -> list[Sequence[Written]]:
 
 def _find_learned(seen: StateReader, mark: bytes) -> list[str]:
     """Return the streams of the first memories with a mark: one more than a command erases, if there are so many."""
-    return [row.stream for row in seen.owned(mark, LEARNED_AT_ONCE + 1)]
+    return [row.stream for row in seen.list_owned(mark, LEARNED_AT_ONCE + 1)]

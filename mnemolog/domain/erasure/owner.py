@@ -80,7 +80,7 @@ def erased_below(erasures: Iterable[Mapping[str, Any]]) -> ErasedBelow:
     return found
 
 
-def shown(row: Mapping[str, Any], hidden: ErasedBelow) -> bool:
+def is_visible(row: Mapping[str, Any], hidden: ErasedBelow) -> bool:
     """Tell whether a memory's or message's row is visible, that is, not hidden by an erasure under way."""
     below = hidden.get((row["agent"], row["invoker"]), 0)
     return int(row.get("ordinal", 0)) >= below
@@ -92,11 +92,11 @@ def evolve(seen: StateReader, state: OwnerState | None, fact: Fact, delta: Delta
         case OwnerErased(agent=agent, invoker=invoker):
             mark = memory.owner_mark(seen, fact.tenant, agent, invoker)
             below = fact.payload.bound(fact.ordinal)
-            delta.owned[ranges.hiding(seen, mark), below] = Owned(below, fact.stream, fact.subject)
+            delta.owned[ranges.make_hiding_mark(seen, mark), below] = Owned(below, fact.stream, fact.subject)
             return OwnerState(mark, below)
         case OwnerClosed():
             if state:
-                delta.owned[ranges.hiding(seen, state.owner), state.below] = None
+                delta.owned[ranges.make_hiding_mark(seen, state.owner), state.below] = None
             return Ended()
         case _:
             return state or OwnerState()
@@ -132,7 +132,7 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
     rows = [row for row in left if row.ordinal < state.below]
     if rows:
         return _range(seen, case, rows, room)
-    took = ranges.took(seen, case, seen.written(name, None, 1))
+    took = ranges.summarize_erased(seen, case, seen.list_facts(name, None, 1))
     return [Draft(name, own_id(name), OwnerClosed(took=took, ended=True))]
 
 
@@ -147,7 +147,7 @@ def _range(seen: StateReader, case: DecisionContext, rows: Sequence[Owned], room
             drafts.append(draft)
             room -= took
         else:
-            written = seen.written(row.stream, row.subject, room)
+            written = seen.list_facts(row.stream, row.subject, room)
             found = [list_facts(seen, row.stream, fact) for fact in written if fact.ordinal == row.ordinal]
             groups.setdefault(row.stream, []).extend(found)
             room -= len(found[0]) if found else 1

@@ -96,7 +96,7 @@ def in_window(seen: StateReader, slot: int, acceptance: Acceptance, rules: Rules
     return not seen.outside(slot, acceptance.ordinal, rules.window_size)
 
 
-def took(seen: StateReader, case: DecisionContext, written: Sequence[Written]) -> tuple[Took, ...]:
+def summarize_erased(seen: StateReader, case: DecisionContext, written: Sequence[Written]) -> tuple[Took, ...]:
     """Return what `Erased` keeps of each of these facts, so that the chain and repeated commands can be checked."""
     remembered: dict[str, int | None] = {}
     kept = []
@@ -124,14 +124,16 @@ def too_early(case: DecisionContext, target: EraseTarget, hidden: int) -> Reject
     return Rejected(Reason.NOT_DUE, f"this was deleted at {to_text(hidden)}; the grace has not passed by the cutoff")
 
 
-def hiding(seen: StateReader, owner: bytes) -> bytes:
+def make_hiding_mark(seen: StateReader, owner: bytes) -> bytes:
     """Return the mark by which the state finds an owner's unfinished erasures."""
     return seen.mark("hiding", owner.hex())
 
 
 def is_erased(seen: StateReader, owner: bytes, ordinal: int) -> bool:
     """Tell whether an unfinished erasure of the owner hides the fact with this ordinal."""
-    return bool(owner) and any(row.ordinal > ordinal for row in seen.owned(hiding(seen, owner), _ERASURES))
+    return bool(owner) and any(
+        row.ordinal > ordinal for row in seen.list_owned(make_hiding_mark(seen, owner), _ERASURES)
+    )
 
 
 def inventory(seen: StateReader, rules: Rules, owner: bytes, limit: int) -> Sequence[Owned]:
@@ -141,10 +143,10 @@ def inventory(seen: StateReader, rules: Rules, owner: bytes, limit: int) -> Sequ
     otherwise.
     """
     if not rules.unique_ids:
-        return seen.owned(owner, limit)
+        return seen.list_owned(owner, limit)
     asked = limit
     while True:
-        rows = seen.owned(owner, asked)
+        rows = seen.list_owned(owner, asked)
         left = [row for row in rows if _there(seen, row)]
         if len(left) >= limit or len(rows) < asked:
             return left[:limit]
@@ -158,7 +160,7 @@ def _there(seen: StateReader, row: Owned) -> bool:
         return False
     if not isinstance(found.body, GroupState):
         return True
-    return any(fact.ordinal == row.ordinal for fact in seen.written(row.stream, row.subject, ERASE_LIMIT))
+    return any(fact.ordinal == row.ordinal for fact in seen.list_facts(row.stream, row.subject, ERASE_LIMIT))
 
 
 def room(target: EraseTarget | None = None) -> int:
@@ -168,7 +170,7 @@ def room(target: EraseTarget | None = None) -> int:
 
 def reach(seen: StateReader, stream: str, entry: str | None) -> tuple[Sequence[Written], bool]:
     """Return the first facts, as many as one command may erase, and whether these are all."""
-    written = seen.written(stream, entry, ERASE_LIMIT + 1)
+    written = seen.list_facts(stream, entry, ERASE_LIMIT + 1)
     return written[:ERASE_LIMIT], len(written) <= ERASE_LIMIT
 
 

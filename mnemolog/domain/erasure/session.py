@@ -28,16 +28,16 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
     """
     name = stream(case.tenant, "session", command.target.id)
     state, chosen = _state(seen, name), command.target.entry
-    if state is None or (chosen is not None and not seen.written(name, chosen, 1)):
+    if state is None or (chosen is not None and not seen.list_facts(name, chosen, 1)):
         return no_session()
     hidden = _hidden_event(seen, name, chosen) if chosen else None
     if hidden is None:
-        hidden = _hidden(seen, name, state)
+        hidden = _find_hidden_time(seen, name, state)
     if hidden is None:
         return ranges.not_hidden()
     if early := ranges.too_early(case, command.target, hidden):
         return early
-    return [purged(seen, case, name, room=ranges.room(command.target), entry=chosen)[0]]
+    return [draft_purge(seen, case, name, room=ranges.room(command.target), entry=chosen)[0]]
 
 
 def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
@@ -50,13 +50,13 @@ def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
         return no_session()
     small = ranges.reach(seen, name, None)[1]
     hide = [] if small or state.deleted else [Draft(name, own_id(name), SessionDeleted())]
-    draft, _ = purged(seen, case, name, room=None if small else _FIRST)
+    draft, _ = draft_purge(seen, case, name, room=None if small else _FIRST)
     if hide and isinstance(draft.payload, SessionErased):
         draft = Draft(name, draft.subject, draft.payload.model_copy(update={"ended": False}))
     return [*hide, draft]
 
 
-def purged(
+def draft_purge(
     seen: StateReader, case: DecisionContext, name: str, *, room: int | None = None, entry: str | None = None
 ) -> tuple[Draft, int]:
     """Return the draft that erases the first facts of a session or of one of its entries, and their number."""
@@ -64,10 +64,12 @@ def purged(
     written, all_of_it = ranges.reach(seen, name, entry)
     some = written[:room]
     whole = all_of_it and len(some) == len(written)
-    return Draft(name, entry or own_id(name), _erased(seen, case, state, some, whole=whole, entry=entry)), len(some)
+    return Draft(
+        name, entry or own_id(name), _make_erased_payload(seen, case, state, some, whole=whole, entry=entry)
+    ), len(some)
 
 
-def _erased(
+def _make_erased_payload(
     seen: StateReader,
     case: DecisionContext,
     state: SessionState,
@@ -78,7 +80,7 @@ def _erased(
 ) -> SessionErased:
     left = {"left": True} if entry is not None and not whole else {}
     return SessionErased(
-        took=ranges.took(seen, case, written),
+        took=ranges.summarize_erased(seen, case, written),
         ended=whole and entry is None,
         version=state.version,
         next=state.next,
@@ -96,7 +98,7 @@ def _state(seen: StateReader, name: str) -> SessionState | None:
     return found.body if found and isinstance(found.body, SessionState) else None
 
 
-def _hidden(seen: StateReader, name: str, state: SessionState) -> int | None:
+def _find_hidden_time(seen: StateReader, name: str, state: SessionState) -> int | None:
     """Return when a session or its space was hidden; None if neither is."""
     if state.deleted:
         return state.hidden

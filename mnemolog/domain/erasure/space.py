@@ -36,7 +36,7 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
         return _range(seen, case, name, room)
     written, all_of_it = ranges.reach(seen, name, None)
     some = written[:room]
-    return [_taken(seen, case, name, some, ended=all_of_it and len(some) == len(written))]
+    return [_draft_erasure(seen, case, name, some, ended=all_of_it and len(some) == len(written))]
 
 
 def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
@@ -48,22 +48,22 @@ def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
     sessions = _sessions(seen, case, name, 1)
     if found.body.deleted or (all_of_it and not sessions):
         return _range(seen, case, name, _FIRST if sessions else len(written))
-    return [Draft(name, own_id(name), SpaceDeleted()), _taken(seen, case, name, written[:_FIRST], ended=False)]
+    return [Draft(name, own_id(name), SpaceDeleted()), _draft_erasure(seen, case, name, written[:_FIRST], ended=False)]
 
 
 def _range(seen: StateReader, case: DecisionContext, name: str, room: int) -> Decision:
     written, all_of_it = ranges.reach(seen, name, None)
     sessions = _sessions(seen, case, name, room)
     if all_of_it and not sessions and len(written) <= room:
-        return [_taken(seen, case, name, written, ended=True)]
+        return [_draft_erasure(seen, case, name, written, ended=True)]
     own = written[:-1] if all_of_it else written
     if own:
-        return [_taken(seen, case, name, own[:room], ended=False)]
+        return [_draft_erasure(seen, case, name, own[:room], ended=False)]
     drafts: list[Draft] = []
     for session in sessions:
         if room == 0:
             break
-        draft, took = session_erasure.purged(seen, case, session, room=room)
+        draft, took = session_erasure.draft_purge(seen, case, session, room=room)
         drafts.append(draft)
         room -= took
     return drafts
@@ -74,5 +74,7 @@ def _sessions(seen: StateReader, case: DecisionContext, name: str, limit: int) -
     return [row.stream for row in rows]
 
 
-def _taken(seen: StateReader, case: DecisionContext, name: str, written: Sequence[Written], *, ended: bool) -> Draft:
-    return Draft(name, own_id(name), SpaceErased(took=ranges.took(seen, case, written), ended=ended))
+def _draft_erasure(
+    seen: StateReader, case: DecisionContext, name: str, written: Sequence[Written], *, ended: bool
+) -> Draft:
+    return Draft(name, own_id(name), SpaceErased(took=ranges.summarize_erased(seen, case, written), ended=ended))

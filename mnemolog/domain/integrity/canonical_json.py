@@ -61,10 +61,10 @@ _sorted = _encoder(sort_keys=True)
 
 def loads(raw: bytes | str) -> Any:
     """Read JSON. Raises ValueError for anything that `dumps` could not write again."""
-    return measured(raw)[0]
+    return loads_with_depth(raw)[0]
 
 
-def measured(raw: bytes | str) -> tuple[Any, int]:
+def loads_with_depth(raw: bytes | str) -> tuple[Any, int]:
     """Read JSON like `loads`, and return how deep it is nested; if it has few brackets, this may be too high."""
     try:
         content = raw if isinstance(raw, str) else raw.decode()

@@ -77,7 +77,7 @@ class SigningKey:
         return self._key.sign(message).hex()
 
 
-def verified(key: str, message: bytes, signature: str) -> bool:
+def is_signed_by(key: str, message: bytes, signature: str) -> bool:
     """Tell whether a signature (hex) of a message is this public key's (hex)."""
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
@@ -163,7 +163,7 @@ def read_grant(text: str) -> Grant | None:
         signature = _text(said["signature"])
     except (ValueError, KeyError, TypeError):
         return None
-    return grant if verified(grant.authority, grant_message(grant), signature) else None
+    return grant if is_signed_by(grant.authority, grant_message(grant), signature) else None
 
 
 def _text(value: object) -> str:
@@ -231,6 +231,6 @@ def _not_signed(headers: dict[str, str], proof: Proof, grant: Grant, at: int, ru
     if not proof.signature.startswith(ALGORITHM):
         return f"its signature is of another algorithm than {ALGORITHM.rstrip(':')}"
     message = command_message({**headers, TIME: proof.time}, proof.digest)
-    if not verified(grant.key, message, proof.signature.removeprefix(ALGORITHM)):
+    if not is_signed_by(grant.key, message, proof.signature.removeprefix(ALGORITHM)):
         return "its signature is not that of the granted key over this id, type, tenant, actor, time and value"
     return ""

@@ -14,7 +14,7 @@ GONE = "erased-fact"
 """The name of an entry whose fact has been erased."""
 
 
-class ChangesWanted(NamedTuple):
+class ChangeFilter(NamedTuple):
     """Which changes of a tenant: `kinds` (all if empty), and a text that they contain, in upper or lower case."""
 
     tenant: str
@@ -40,10 +40,10 @@ class ToldChange(NamedTuple):
 class Changes(Protocol):
     """The changes to a tenant's data. Raises NotAsked for an invalid cursor, and Unavailable."""
 
-    async def page(self, wanted: ChangesWanted, before: str | None, limit: int) -> ChangesPage:
+    async def page(self, wanted: ChangeFilter, before: str | None, limit: int) -> ChangesPage:
         """Return the newest changes, or those before a cursor. There may be fewer than `limit` although more exist."""
         ...
 
-    def follow(self, wanted: ChangesWanted, after: str | None, *, live: bool) -> AsyncGenerator[ToldChange, None]:
+    def follow(self, wanted: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[ToldChange, None]:
         """Yield changes after a cursor, or from now on, in their order. With `live`, wait for new ones without end."""
         ...

@@ -21,7 +21,7 @@ class ErasuresPage(NamedTuple):
 class Oversight(Protocol):
     """Questions of a tenant's administrators. Raises NotAsked for an invalid cursor, and Unavailable."""
 
-    async def waiting(self, tenant: str) -> Sequence[Json]:
+    async def count_hidden(self, tenant: str) -> Sequence[Json]:
         """Return what is hidden but not yet erased.
 
         The number of each kind, since when, and when the first is erased.

@@ -79,7 +79,7 @@ class KnownPerson:
         """Whether there is any data about the user."""
         return bool(self.agents or self.spaces or self.sessions or self.credentials)
 
-    def counted(self) -> PersonListed:
+    def summarize(self) -> PersonListed:
         """Return the user's entry in a list of people."""
         memories, messages = (sum(kept.memories for kept in self.agents), sum(kept.messages for kept in self.agents))
         return PersonListed(self.user, memories, messages, len(self.spaces), sum(one.own for one in self.sessions))

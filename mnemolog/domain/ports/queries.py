@@ -386,7 +386,7 @@ class Queries(Protocol):
         """Return a tenant's valid key, or None."""
         ...
 
-    async def reached(self, position: Position, slot: int) -> bool:
+    async def has_reached(self, position: Position, slot: int) -> bool:
         """Tell whether the views of a slot's partition include all commands up to a position of the log."""
         ...
 

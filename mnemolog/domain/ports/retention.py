@@ -89,10 +89,10 @@ class Due(Protocol):
         """Return the sessions that wait for the extraction of memories, the longest wait first."""
         ...
 
-    async def hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[Hidden]:
+    async def list_hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[Hidden]:
         """Return what was hidden before a time and is not yet erased, oldest first."""
         ...
 
-    async def waiting(self, partition: int) -> int:
+    async def count_hidden(self, partition: int) -> int:
         """Count what is hidden but not yet erased."""
         ...

@@ -107,7 +107,7 @@ class Store(Protocol):
         """Delete a partition's views because they do not match the log. They are then built again."""
         ...
 
-    async def reached(self, partition: int) -> Checkpoint | None:
+    async def read_checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the stored checkpoint, for readers: later reads include everything before it."""
         ...
 
@@ -221,7 +221,7 @@ class Vectors(Protocol):
         """
         ...
 
-    async def stored(self, identifiers: Sequence[str]) -> Sequence[str]:
+    async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point."""
         ...
 

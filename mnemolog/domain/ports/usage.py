@@ -84,7 +84,7 @@ class LastUse(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class UsageWanted:
+class UsageFilter:
     """Which records; None means any. `stream` is a name or the id at its end; `since` ≤ `first` < `before`, in µs."""
 
     tenant: str | None = None
@@ -123,15 +123,15 @@ class Usage(Protocol):
         """Store records; the newest one with a key replaces the others. Raises Unavailable if that may have failed."""
         ...
 
-    async def records(self, wanted: UsageWanted, limit: int | None = None) -> Sequence[UsageRecord]:
+    async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest `limit` records by the time of their first read, in ascending order."""
         ...
 
-    async def count(self, wanted: UsageWanted) -> int:
+    async def count(self, wanted: UsageFilter) -> int:
         """Count records."""
         ...
 
-    async def remove(self, *selections: UsageWanted) -> int:
+    async def remove(self, *selections: UsageFilter) -> int:
         """Remove the records of all selections permanently (from a topic by null records); return how many."""
         ...
 
@@ -210,18 +210,18 @@ def in_order(records: Iterable[UsageRecord], limit: int | None = None) -> Sequen
 _TYPES = {OwnerErased.TYPE, PersonErasing.TYPE, SessionErased.TYPE, SpaceErased.TYPE}
 
 
-def usage_gone(record: FactRecord) -> UsageWanted | None:
+def usage_gone(record: FactRecord) -> UsageFilter | None:
     """Return which usage records must be erased because of a fact; None for most facts."""
     if record.value is None or record.headers.get("ce_type") not in _TYPES:
         return None
     fact = decode_fact(record, linked=False)
     match fact.payload:
         case OwnerErased(agent=agent, invoker=invoker):
-            return UsageWanted(fact.tenant, agent, invoker, before=fact.time)
+            return UsageFilter(fact.tenant, agent, invoker, before=fact.time)
         case PersonErasing(user=user):
-            return UsageWanted(fact.tenant, invoker=user, before=fact.time)
+            return UsageFilter(fact.tenant, invoker=user, before=fact.time)
         case Erased(ended=True):
             name = f"{kind_of(fact.stream)}/{own_id(fact.stream)}"
-            return UsageWanted(fact.tenant, stream=name, before=fact.time)
+            return UsageFilter(fact.tenant, stream=name, before=fact.time)
         case _:
             return None

@@ -49,24 +49,24 @@ def hmac_sha256(key: bytes, message: bytes) -> bytes:
 
     This is several times as fast as OpenSSL 3, which looks up the algorithm at each call.
     """
-    inner, outer = _padded(key)
+    inner, outer = _pad_key(key)
     return hashlib.sha256(outer + hashlib.sha256(inner + message).digest()).digest()
 
 
 def keyed_sha256(key: bytes) -> Callable[[bytes], bytes]:
     """Return `hmac_sha256` for one key. The part that depends only on the key is hashed once."""
-    inner, outer = map(hashlib.sha256, _padded(key))
+    inner, outer = map(hashlib.sha256, _pad_key(key))
 
-    def keyed(message: bytes) -> bytes:
+    def compute_mac(message: bytes) -> bytes:
         one, two = inner.copy(), outer.copy()
         one.update(message)
         two.update(one.digest())
         return two.digest()
 
-    return keyed
+    return compute_mac
 
 
-def _padded(key: bytes) -> tuple[bytes, bytes]:
+def _pad_key(key: bytes) -> tuple[bytes, bytes]:
     block = key.ljust(_BLOCK, b"\0")
     return block.translate(_INNER), block.translate(_OUTER)
 

@@ -54,7 +54,7 @@ class CommandRecord:
     time: int = 0
 
 
-def named(records: Sequence[CommandRecord]) -> list[tuple[int, str]]:
+def identify_commands(records: Sequence[CommandRecord]) -> list[tuple[int, str]]:
     """Return slot and id of the records that have both; other programs may write records without them."""
     return [
         (int(record.key), record.headers["ce_id"])

@@ -4,7 +4,7 @@
    a fact covers exactly one part, so a part contains only what the caller sent.
 2. Commands refuse unknown fields, so that a misspelt one is noticed. Facts ignore them, so that old code can read facts
    with new fields.
-3. A missing field is not the same as null: `sent` returns exactly the fields that were given.
+3. A missing field is not the same as null: `dump_given` returns exactly the fields that were given.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ class Payload(BaseModel):
     TYPE: ClassVar[str]
 
 
-def sent(model: BaseModel) -> dict[str, Any]:
+def dump_given(model: BaseModel) -> dict[str, Any]:
     """Return the fields that were given, in the order of their declaration."""
     # The same as `model_dump`, but without its many default arguments: it is called several times for each fact.
     fields: dict[str, Any] = model.__pydantic_serializer__.to_python(model, exclude_unset=True)

@@ -87,7 +87,7 @@ async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme)
             found = await _by_token(gateway, credential)
     if found is None:
         if credential:
-            gateway.refusals.refused(request, why)
+            gateway.refusals.record_refusal(request, why)
         said = "the credential is not valid here" if credential else "a credential is needed"
         headers = {"www-authenticate": "Token" if entrance == "token" else resource.challenge(gateway.issuer, request)}
         raise Problem(Failure.UNAUTHENTICATED, f"{said}; {_WANT}", headers=headers)

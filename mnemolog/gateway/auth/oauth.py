@@ -63,7 +63,7 @@ async def token(call: Call) -> Response:
 
 async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
     for credentials in _credentials(call.request, form):
-        client = await matching(call.gateway, credentials)
+        client = await authenticate_client(call.gateway, credentials)
         if client is None:
             continue
         hosts = call.request.headers.getlist("host")
@@ -73,9 +73,9 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
                 "invalid_client", "the host of this request names no tenant that this client may act for", 401
             )
         if call.ports.recorder is not None:
-            call.ports.recorder.came(tenant, f"client/{client['id']}")
+            call.ports.recorder.record_use(tenant, f"client/{client['id']}")
         return answer(authentication.issue(call.gateway, client, tenant), headers=_UNCACHED)
-    call.gateway.refusals.refused(call.request)
+    call.gateway.refusals.record_refusal(call.request)
     return _refuse("invalid_client", "the client is not known, or its secret is another one", 401)
 
 
@@ -99,7 +99,7 @@ def _credentials(request: Request, form: dict[str, list[str]]) -> Iterator[Clien
         yield decoded
 
 
-async def matching(gateway: Gateway, credentials: ClientCredentials) -> ClientRow | None:
+async def authenticate_client(gateway: Gateway, credentials: ClientCredentials) -> ClientRow | None:
     """Return the client with these credentials, or None if there is none or it has expired. Raises Unavailable."""
     given = hashlib.sha256(credentials.secret.encode(errors="replace")).hexdigest()
     if not _CLIENT_ID.fullmatch(credentials.client):

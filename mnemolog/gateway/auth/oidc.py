@@ -120,7 +120,7 @@ async def verify_token(
     if not isinstance(identifier, str | None):
         return Invalid("its key has no valid id")
     key = await issuer.keys.key(identifier)
-    allowed = _allowed(key)
+    allowed = _list_algorithms(key)
     if key is None:
         return Invalid(f"the issuer does not show its key {_short(identifier)}, or not any more")
     if header.get("alg") not in allowed:
@@ -145,7 +145,7 @@ async def verify_token(
     return Invalid(untimely) if untimely else claims
 
 
-def _allowed(key: jwt.PyJWK | None) -> frozenset[str]:
+def _list_algorithms(key: jwt.PyJWK | None) -> frozenset[str]:
     """Return the algorithms that a key may be used with: those of its type, or the one that it names."""
     if key is None:
         return frozenset()

@@ -38,11 +38,11 @@ class Limits:
 
     def count(self, tenant: str, now: int) -> None:
         """Count a request at a time (µs). Raises Problem if the tenant is over its limit."""
-        if seconds := self.refused(tenant, now):
+        if seconds := self.throttle_request(tenant, now):
             detail = f"this tenant makes more requests than it may; come again in {seconds} s, nothing has been done"
             raise Problem(Failure.TOO_MANY, detail, headers={"retry-after": str(seconds)})
 
-    def refused(self, tenant: str, now: int) -> int:
+    def throttle_request(self, tenant: str, now: int) -> int:
         """Count a request at a time (µs). Return 0 if it may pass, otherwise the seconds to wait before a repeat."""
         if not self._rate:
             return 0

@@ -32,7 +32,7 @@ class Refusals:
         self._reasons: dict[str, None] = {}
         self._waiting: asyncio.TimerHandle | None = None
 
-    def refused(self, request: Request, why: str = "") -> None:
+    def record_refusal(self, request: Request, why: str = "") -> None:
         """Count a refused credential. `why` is for the log."""
         address = request.client.host if request.client else "an unknown address"
         if self._waiting is None:

@@ -30,7 +30,7 @@ def challenge(issuer: Issuer | None, request: Request) -> str:
     return f'Bearer scope="{_scope(issuer)}", resource_metadata="{_url(request, METADATA)}"'
 
 
-def described(issuer: Issuer, request: Request) -> Mapping[str, Any]:
+def describe_resource(issuer: Issuer, request: Request) -> Mapping[str, Any]:
     """Return the metadata of `/mcp`, for the query with which it is asked for."""
     return {
         "resource": _url(request, RESOURCE),

@@ -30,7 +30,7 @@ from mnemolog.gateway.auth.identity import asked_tenant
 from mnemolog.gateway.call import Call, Gateway
 from mnemolog.gateway.console.issuer_login import LONGEST, IssuerLogin, Spent
 from mnemolog.gateway.operations import Operation
-from mnemolog.gateway.responses import Problem, answer, nothing
+from mnemolog.gateway.responses import Problem, answer, answer_no_content
 from mnemolog.service.context import Principal
 from mnemolog.service.errors import Failure, invalid
 
@@ -118,10 +118,10 @@ class ConsoleAuth:
             raise invalid(message, "body")
         claims = await self._claims(call.request, cast("dict[str, str | None]", given))
         if claims is None or await self._principal(claims) is None:
-            self._gateway.refusals.refused(call.request)
+            self._gateway.refusals.record_refusal(call.request)
             raise Problem(Failure.UNAUTHENTICATED, _WRONG)
         claims |= {"began": self._now(), "id": self._gateway.ports.entropy(16).hex()}
-        response = self._keep(call.request, nothing(), claims)
+        response = self._keep(call.request, answer_no_content(), claims)
         if claims["by"] == "issuer":
             response.delete_cookie(_cookie(call.request, "-issuer"), API, httponly=True, samesite="strict")
         return response
@@ -141,7 +141,7 @@ class ConsoleAuth:
             self._over.add(claims["id"], _ends(claims), self._now())
         provider = self._gateway.issuer and self._gateway.issuer.provider
         out = await provider.way_out() if provider and claims is not None and claims["by"] == "issuer" else None
-        response = nothing() if out is None else answer({"out": out})
+        response = answer_no_content() if out is None else answer({"out": out})
         response.delete_cookie(_cookie(call.request), API, httponly=True, samesite="strict")
         return response
 
@@ -172,7 +172,7 @@ class ConsoleAuth:
         if given["client"] is None or given["secret"] is None:
             message = "send once, or token, or client and secret, or code and state"
             raise invalid(message, "body", kind="missing")
-        row = await oauth.matching(
+        row = await oauth.authenticate_client(
             self._gateway, oauth.ClientCredentials(given["client"].strip(), given["secret"].strip())
         )
         tenant = None if row is None else asked_tenant(row, request.headers.get("host", ""))

@@ -17,7 +17,7 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.responses import Problem, answer
-from mnemolog.service.errors import ServiceError, missing
+from mnemolog.service.errors import ServiceError, not_found_error
 from mnemolog.service.ownership import normalize_id
 
 PAGE = 100
@@ -39,14 +39,14 @@ async def version(call: Call) -> Response:
     return answer(VERSION)
 
 
-def paging(parameters: dict[str, list[str]]) -> Paging:
+def parse_paging(parameters: dict[str, list[str]]) -> Paging:
     """Read `offset` and `limit` of a query."""
     offset = parsing.parse_int(parameters, "offset", least=0)
     limit = parsing.parse_int(parameters, "limit", least=1, most=PAGE)
     return Paging(offset or 0, PAGE if limit is None else limit)
 
 
-def listed(items: Sequence[Mapping[str, Any]], page: Paging, total: int) -> Response:
+def render_page(items: Sequence[Mapping[str, Any]], page: Paging, total: int) -> Response:
     """Return a page of a list."""
     return answer({"items": list(items), "offset": page.offset, "limit": page.limit, "total": total})
 
@@ -65,7 +65,7 @@ async def readable_space(call: Call, identifier: str) -> SpaceRow:
     """Return a space, if the caller may see it. Raises Problem otherwise."""
     row = await call.ports.queries.space(call.principal.tenant, call.principal.user, identifier)
     if row is None:
-        raise missing(SPACE)
+        raise not_found_error(SPACE)
     return row
 
 
@@ -85,7 +85,7 @@ async def readable_session(call: Call, space: str, identifier: str) -> SessionRo
     await readable_space(call, space)
     row = await call.ports.queries.session(call.principal.tenant, space, identifier)
     if row is None:
-        raise missing(SESSION)
+        raise not_found_error(SESSION)
     return row
 
 

@@ -23,16 +23,16 @@ from mnemolog.gateway.datarobot.common import (
     PAGE,
     SESSION,
     Paging,
-    listed,
-    paging,
+    parse_paging,
     readable_session,
+    render_page,
     session_id,
     session_target,
     space_id,
 )
 from mnemolog.gateway.parsing import Shape, take, take_each
-from mnemolog.gateway.responses import answer, nothing
-from mnemolog.service.errors import invalid, missing
+from mnemolog.gateway.responses import answer, answer_no_content
+from mnemolog.service.errors import invalid, not_found_error
 
 _EVENT = "event"
 _ENTRY = "event/"
@@ -96,13 +96,13 @@ async def delete(call: Call) -> Response:
     session, sequence = await session_target(call), _sequence(call)
     target = commands.EventTarget(space=session.space, user=session.user, session=session.session, sequence=sequence)
     await call.send(commands.DeleteEvent(target=target), _EVENT)
-    return nothing()
+    return answer_no_content()
 
 
-async def listing(call: Call) -> Response:
+async def list_events(call: Call) -> Response:
     """List events by sequence id: a page, or the last n."""
     parameters = parsing.query(call.request)
-    page = paging(parameters)
+    page = parse_paging(parameters)
     newest = parsing.parse_int(parameters, "lastN", least=1, most=PAGE)
     if newest is not None and "offset" in parameters:
         message = "lastN and offset exclude each other"
@@ -114,7 +114,7 @@ async def listing(call: Call) -> Response:
     wanted = EventFilter(parsing.last(parameters, "eventType"), newest, page.offset, page.limit)
     rows, total = await call.ports.queries.events(call.principal.tenant, session["id"], wanted)
     call.record_usage("list", len(rows), stream=f"session/{session['id']}")
-    return listed([event_of(row) for row in rows], page, total)
+    return render_page([event_of(row) for row in rows], page, total)
 
 
 def event_of(row: EventRow) -> dict[str, Any]:
@@ -132,7 +132,7 @@ def event_of(row: EventRow) -> dict[str, Any]:
 def _sequence(call: Call) -> int:
     text: str = call.request.path_params["sequence"]
     if not (text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS):
-        raise missing(_EVENT)
+        raise not_found_error(_EVENT)
     return int(text)
 
 
@@ -169,5 +169,5 @@ async def _load_written_events(call: Call, target: commands.SessionTarget, accep
     rows = await call.ports.queries.event_rows(call.principal.tenant, target.session, sequences)
     found = [event_of(row) for row in rows if row is not None]
     if not found:
-        raise missing(_EVENT)
+        raise not_found_error(_EVENT)
     return found

@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from mnemolog.domain.aggregates import session_commands as commands
 from mnemolog.domain.ports.queries import SessionFilter, SessionRow
-from mnemolog.domain.values.schema import sent
+from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.times import to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
@@ -17,17 +17,17 @@ from mnemolog.gateway.datarobot.common import (
     SESSION,
     SPACE,
     conflict,
-    listed,
-    paging,
+    parse_paging,
     readable_session,
     readable_space,
+    render_page,
     session_id,
     session_target,
     space_id,
     user_of,
 )
 from mnemolog.gateway.parsing import Shape, take
-from mnemolog.gateway.responses import answer, nothing
+from mnemolog.gateway.responses import answer, answer_no_content
 from mnemolog.service.errors import ServiceError, invalid
 
 _FIELDS = {"description": "description", "metadata": "metadata", "lifecycleStrategies": "lifecycle_strategies"}
@@ -52,10 +52,10 @@ async def create(call: Call) -> Response:
     return answer(session_of(await readable_session(call, target.space, accepted.facts[0].subject)), 201)
 
 
-async def listing(call: Call) -> Response:
+async def list_sessions(call: Call) -> Response:
     """List the sessions of a memory space by time of creation."""
     parameters = parsing.query(call.request)
-    page = paging(parameters)
+    page = parse_paging(parameters)
     part = parsing.last(parameters, "description") or None
     if part is not None and len(part) < _SHORTEST_SEARCH:
         message = f"must have {_SHORTEST_SEARCH} characters or more"
@@ -67,7 +67,7 @@ async def listing(call: Call) -> Response:
     tenant = call.principal.tenant
     rows, total = await call.ports.queries.sessions(tenant, space["id"], wanted, page.offset, page.limit)
     call.record_usage("list", len(rows), stream=f"space/{space['id']}")
-    return listed([session_of(row) for row in rows], page, total)
+    return render_page([session_of(row) for row in rows], page, total)
 
 
 async def read(call: Call) -> Response:
@@ -96,14 +96,14 @@ async def update(call: Call) -> Response:
     except ServiceError:
         if before is None:
             raise
-        row = cast("SessionRow", {**before, **sent(change), "version": before["version"] + 1})
+        row = cast("SessionRow", {**before, **dump_given(change), "version": before["version"] + 1})
     return answer(session_of(row))
 
 
 async def delete(call: Call) -> Response:
     """Hide a session with its events."""
     await call.send(commands.DeleteSession(target=await session_target(call)), SESSION)
-    return nothing()
+    return answer_no_content()
 
 
 def session_of(row: SessionRow) -> dict[str, Any]:

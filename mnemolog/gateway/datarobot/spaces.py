@@ -12,9 +12,17 @@ from mnemolog.domain.ports.queries import SpaceRow
 from mnemolog.domain.values.times import to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.datarobot.common import SPACE, conflict, listed, paging, readable_space, space_id, user_of
+from mnemolog.gateway.datarobot.common import (
+    SPACE,
+    conflict,
+    parse_paging,
+    readable_space,
+    render_page,
+    space_id,
+    user_of,
+)
 from mnemolog.gateway.parsing import Shape, take
-from mnemolog.gateway.responses import answer, nothing
+from mnemolog.gateway.responses import answer, answer_no_content
 from mnemolog.service.errors import ServiceError
 
 _TEXTS = {
@@ -38,17 +46,17 @@ async def create(call: Call) -> Response:
     return answer(space_of(call, await readable_space(call, accepted.facts[0].subject)), 201)
 
 
-async def listing(call: Call) -> Response:
+async def list_spaces(call: Call) -> Response:
     """List the memory spaces that the caller may see, by creation time.
 
     With a deduplication key, list only the caller's own.
     """
     parameters = parsing.query(call.request)
-    page, key = paging(parameters), parsing.last(parameters, "deduplicationKey")
+    page, key = parse_paging(parameters), parsing.last(parameters, "deduplicationKey")
     user = call.principal.user if key is None else call.principal.speaker
     rows, total = await call.ports.queries.spaces(call.principal.tenant, user, key, page.offset, page.limit)
     call.record_usage("list", len(rows))
-    return listed([space_of(call, row) for row in rows], page, total)
+    return render_page([space_of(call, row) for row in rows], page, total)
 
 
 async def read(call: Call) -> Response:
@@ -76,7 +84,7 @@ async def delete(call: Call) -> Response:
     identifier = space_id(call)
     target = InSpace(space=identifier, user=await user_of(call, identifier))
     await call.send(space.DeleteSpace(target=target), SPACE)
-    return nothing()
+    return answer_no_content()
 
 
 def space_of(call: Call, row: SpaceRow) -> dict[str, Any]:

@@ -154,7 +154,7 @@ async def metadata(call: Call) -> Response:
     issuer = call.gateway.issuer
     if issuer is None:
         raise Problem(Reason.NOT_FOUND, "no issuer is configured here: use an API token")
-    return answer(resource.described(issuer, call.request))
+    return answer(resource.describe_resource(issuer, call.request))
 
 
 _TEXT = {"type": "string"}

@@ -17,7 +17,7 @@ from starlette.responses import Response, StreamingResponse
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.audit import AuditQuestion, Audits, NotAsked, OnProgress, silent
 from mnemolog.domain.ports.storage import Scope
-from mnemolog.domain.ports.usage import UsageWanted
+from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json, Name
 from mnemolog.domain.values.times import from_text
@@ -106,7 +106,7 @@ async def show_usage(call: Call) -> Response:
         raise Problem(Failure.AWAY, "this server keeps no usage log")
     asked = parsing.query(call.request)
     limit = parsing.parse_int(asked, "limit", least=1, most=USAGE_MOST)
-    wanted = UsageWanted(
+    wanted = UsageFilter(
         call.principal.tenant,
         parsing.last(asked, "agentID"),
         parsing.last(asked, "invokerID"),

@@ -9,16 +9,23 @@ from starlette.responses import Response
 
 from mnemolog.domain.aggregates.maintenance import CompleteExtraction, ExtractedTarget
 from mnemolog.domain.ports.retention import Category
-from mnemolog.domain.ports.usage import UsageWanted, ended_before
-from mnemolog.domain.values.schema import nonempty, sent
+from mnemolog.domain.ports.usage import UsageFilter, ended_before
+from mnemolog.domain.values.schema import dump_given, nonempty
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.datarobot.common import SESSION, listed, paging, readable_space, session_target, space_id
+from mnemolog.gateway.datarobot.common import (
+    SESSION,
+    parse_paging,
+    readable_space,
+    render_page,
+    session_target,
+    space_id,
+)
 from mnemolog.gateway.datarobot.sessions import session_of
 from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of, take
-from mnemolog.gateway.responses import answer, nothing
+from mnemolog.gateway.responses import answer, answer_no_content
 from mnemolog.gateway.sap.handlers import RETENTION
 from mnemolog.service.erasure import Erasure, ErasurePreview, ErasureRequest
 from mnemolog.service.models import parse_request
@@ -41,7 +48,7 @@ async def preview(call: Call) -> Response:
     days = wanted.get("usage_log_days", known["usage_log_days"])
     counts["usageLogs"] = 0
     if days is not None and call.gateway.usage is not None:
-        old = UsageWanted(tenant, before=min(max(0, now - days * DAY), ended_before(now)))
+        old = UsageFilter(tenant, before=min(max(0, now - days * DAY), ended_before(now)))
         counts["usageLogs"], _ = await call.gateway.usage(old, 1)
     call.record_usage("count", sum(count for count in counts.values() if isinstance(count, int)))
     return answer(counts)
@@ -62,19 +69,19 @@ async def erase(call: Call) -> Response:
 
 async def extractions(call: Call) -> Response:
     """List the sessions of a memory space whose memories are due for extraction, the longest due first."""
-    page = paging(parsing.query(call.request))
+    page = parse_paging(parsing.query(call.request))
     space = await readable_space(call, space_id(call))
     rows, total = await call.ports.queries.extractions(call.principal.tenant, space["id"], page.offset, page.limit)
     call.record_usage("list", len(rows), stream=f"space/{space['id']}")
-    return listed([session_of(row) for row in rows], page, total)
+    return render_page([session_of(row) for row in rows], page, total)
 
 
 async def complete(call: Call) -> Response:
     """Record that the memories of a session have been extracted. By default, this hides the session."""
     through = nonempty(through=parsing.last(parsing.query(call.request), "through"))
-    target = parse_request(ExtractedTarget, sent(await session_target(call)) | through)
+    target = parse_request(ExtractedTarget, dump_given(await session_target(call)) | through)
     await call.send(CompleteExtraction(target=target), SESSION)
-    return nothing()
+    return answer_no_content()
 
 
 FORGETTING = (

@@ -12,7 +12,7 @@ from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.model_schemas import Schema, describe_request
 from mnemolog.gateway.operations import Operation, Parameter
-from mnemolog.gateway.responses import JSON, nothing
+from mnemolog.gateway.responses import JSON, answer_no_content
 from mnemolog.service.errors import invalid
 from mnemolog.service.models import dump_result
 from mnemolog.service.services import find_signature
@@ -47,7 +47,7 @@ def make_operation(name: str, route: Route) -> Operation:
                 raise invalid(detail, "body", field)
         result = await call.services.call(call.context, name, arguments)
         if result is None:
-            return nothing()
+            return answer_no_content()
         status = route.replaced if route.replaced and call.context.replaced else route.status
         return Response(dump_result(result), status, media_type=JSON)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from pydantic import BaseModel, ConfigDict
 from starlette.responses import Response
 
-from mnemolog.domain.integrity.signatures import AHEAD, instant, renewal_message, verified
+from mnemolog.domain.integrity.signatures import AHEAD, instant, is_signed_by, renewal_message
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import SECOND
 from mnemolog.gateway import parsing
@@ -49,7 +49,7 @@ async def renew(call: Call) -> Response:
     identifier: str = call.request.path_params["key"]
     row = await call.ports.queries.key(asked.tenant, identifier)
     message = renewal_message(asked.tenant, identifier, asked.time)
-    if row is None or not verified(row["public_key"], message, asked.signature):
+    if row is None or not is_signed_by(row["public_key"], message, asked.signature):
         raise Problem(Failure.UNAUTHENTICATED, _NOT_SIGNED)
     grant, ends = call.gateway.grants(row["tenant"], row["actor"], row["id"], row["public_key"])
     return answer({"grant": grant, "ends": ends}, headers={"cache-control": "no-store"})

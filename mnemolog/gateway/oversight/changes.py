@@ -18,7 +18,7 @@ from starlette.responses import Response, StreamingResponse
 from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.audit import NotAsked
-from mnemolog.domain.ports.changes import GONE, Changes, ChangesWanted, ToldChange
+from mnemolog.domain.ports.changes import GONE, ChangeFilter, Changes, ToldChange
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json
@@ -43,7 +43,7 @@ async def show_changes(call: Call) -> Response:
     if changes is None:
         raise Problem(Failure.AWAY, "this server cannot tell its changes")
     asked = parsing.query(call.request)
-    wanted = ChangesWanted(call.principal.tenant, _kinds(asked), _text(asked))
+    wanted = ChangeFilter(call.principal.tenant, _kinds(asked), _text(asked))
     before, after = parsing.last(asked, "before"), parsing.last(asked, "after")
     limit = parsing.parse_int(asked, "limit", least=1, most=MOST) or LIMIT
     if before is not None and after is not None:
@@ -64,7 +64,7 @@ async def show_changes(call: Call) -> Response:
     return answer({"entries": page.entries, "next": page.before, "latest": page.after})
 
 
-async def _since(call: Call, changes: Changes, wanted: ChangesWanted, after: str, limit: int) -> Json:
+async def _since(call: Call, changes: Changes, wanted: ChangeFilter, after: str, limit: int) -> Json:
     """Return the changes after a cursor, oldest first. `latest` is the cursor for the next request."""
     entries: list[Json] = []
     async with aclosing(changes.follow(wanted, after, live=False)) as following:

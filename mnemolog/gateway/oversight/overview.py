@@ -19,7 +19,7 @@ from mnemolog.gateway.call import Call
 from mnemolog.gateway.health import integrity
 from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.responses import Problem, answer
-from mnemolog.service.errors import Failure, missing
+from mnemolog.service.errors import Failure, not_found_error
 
 LIMIT, MOST = 100, 1_000
 _ERASURE = "erasure"
@@ -61,7 +61,7 @@ async def show_erasures(call: Call) -> Response:
         page = await oversight.erasures(tenant, before, limit)
     except NotAsked as error:
         raise Problem(Reason.INVALID, str(error)) from None
-    waiting = await oversight.waiting(tenant) if before is None else []
+    waiting = await oversight.count_hidden(tenant) if before is None else []
     call.record_usage("audit", len(page.items))
     return answer({"waiting": waiting, "items": page.items, "next": page.before})
 
@@ -78,7 +78,7 @@ async def show_receipt(call: Call) -> Response:
 
 def _about_erasure(call: Call, found: Json | None) -> Response:
     if found is None:
-        raise missing(_ERASURE)
+        raise not_found_error(_ERASURE)
     call.record_usage("audit", 1)
     return answer(found)
 

@@ -21,7 +21,7 @@ _ENTRY = {
 }
 
 
-def _described(**example: Any) -> dict[str, Any]:
+def _infer_schema(**example: Any) -> dict[str, Any]:
     """Return the schema of an object like this example. None stands for an optional text."""
     properties: dict[str, Any] = {}
     for name, value in example.items():
@@ -33,8 +33,8 @@ def _described(**example: Any) -> dict[str, Any]:
 
 
 OVERSIGHT = {
-    "Changes": _described(entries=[_ENTRY], next=None, latest="141"),
-    "Overview": _described(
+    "Changes": _infer_schema(entries=[_ENTRY], next=None, latest="141"),
+    "Overview": _infer_schema(
         status="well",
         checks=[
             {"name": "search", "status": "well", "text": "searches are answered"},
@@ -43,11 +43,11 @@ OVERSIGHT = {
         counts={"memories": 84, "messages": 20, "spaces": 0},
         nextSweep={"at": _AT, "memories": 0, "messages": 0},
     ),
-    "Erasures": _described(
+    "Erasures": _infer_schema(
         waiting=[{"kind": "session", "count": 1, "since": _AT, "ends": _AT}], items=[_ERASED], next=None
     ),
-    "ErasureProgress": _described(**_ERASED),
-    "ErasureReceipt": _described(
+    "ErasureProgress": _infer_schema(**_ERASED),
+    "ErasureReceipt": _infer_schema(
         format="mnemolog/receipt/1",
         created=_AT,
         stream=f"acme/person/{_ID}",
@@ -65,7 +65,7 @@ OVERSIGHT = {
         key="c8ad…",
         signature="3274…",
     ),
-    "Principals": _described(
+    "Principals": _infer_schema(
         items=[
             {"actor": "client/planner", "user": None, "rights": ["program"], "created": _AT, "lastUsed": _AT},
         ]

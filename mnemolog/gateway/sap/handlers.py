@@ -19,10 +19,10 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.parsing import Shape, take, take_both
-from mnemolog.gateway.responses import answer, nothing
+from mnemolog.gateway.responses import answer, answer_no_content
 from mnemolog.gateway.sap.odata import MEMORY_FIELDS, MESSAGE_FIELDS, parse_listing
 from mnemolog.service.conversation_models import MessageId
-from mnemolog.service.errors import missing
+from mnemolog.service.errors import not_found_error
 from mnemolog.service.memory_models import ExpectedEntry
 from mnemolog.service.models import parse_metadata
 from mnemolog.service.ownership import normalize_id
@@ -78,7 +78,7 @@ async def update_memory(call: Call) -> Response:
 async def delete_memory(call: Call) -> Response:
     """Erase a memory."""
     await call.services.memories.delete(call.context, ExpectedEntry(id=_id(call)))
-    return nothing()
+    return answer_no_content()
 
 
 async def list_memories(call: Call) -> Response:
@@ -107,7 +107,7 @@ async def create_message(call: Call) -> Response:
         call.context, message.AddMessage(target=conversation, parts=(new,))
     )
     if not rows:
-        raise missing(_MESSAGE)
+        raise not_found_error(_MESSAGE)
     return answer(message_of(rows[0]), 201)
 
 
@@ -119,7 +119,7 @@ async def read_message(call: Call) -> Response:
 async def delete_message(call: Call) -> Response:
     """Erase a message."""
     await call.services.conversations.delete_message(call.context, MessageId(id=_id(call)))
-    return nothing()
+    return answer_no_content()
 
 
 async def list_messages(call: Call) -> Response:

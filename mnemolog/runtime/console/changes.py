@@ -19,10 +19,10 @@ from mnemolog.audit.past.history import HistoryEntry, history
 from mnemolog.audit.service import OpenFacts
 from mnemolog.domain.aggregates.person import PersonErasing
 from mnemolog.domain.codec import decode_fact
-from mnemolog.domain.erasure.owner import ErasedBelow, OwnerErased, shown
+from mnemolog.domain.erasure.owner import ErasedBelow, OwnerErased, is_visible
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.ports.audit import NotAsked
-from mnemolog.domain.ports.changes import GONE, ChangesPage, ChangesWanted, ToldChange
+from mnemolog.domain.ports.changes import GONE, ChangeFilter, ChangesPage, ToldChange
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values import fact_lists
 from mnemolog.domain.values.fact import Fact
@@ -31,7 +31,7 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
-from mnemolog.runtime.console.newest_first import AtOffset, below, cursor, newest_first, places_of, reached
+from mnemolog.runtime.console.newest_first import AtOffset, below, cursor, newest_first, places_of, read_view_offsets
 
 _STRETCH = 256
 _VERSIONS = 200
@@ -57,7 +57,7 @@ class _Found(NamedTuple):
     def plain(self) -> Json:
         return {**self.entry.plain(), "agentID": self.owner[0], "invokerID": self.owner[1]}
 
-    def fits(self, wanted: ChangesWanted) -> bool:
+    def fits(self, wanted: ChangeFilter) -> bool:
         if wanted.kinds and self.entry.what not in wanted.kinds:
             return False
         said = [change.after for change in self.entry.changes if isinstance(change.after, str)]
@@ -74,20 +74,24 @@ class LogChanges:
         self._store = store
         self._partitions = partitions
 
-    async def page(self, wanted: ChangesWanted, before: str | None, limit: int) -> ChangesPage:
+    async def page(self, wanted: ChangeFilter, before: str | None, limit: int) -> ChangesPage:
         """Return a page of changes, newest first."""
-        ends = await reached(self._store, self._partitions)
+        ends = await read_view_offsets(self._store, self._partitions)
         places = below(ends, before)
         async with self._opened() as log:
             found, left = await newest_first(
                 log, self._store, wanted.tenant, places, limit, lambda at, some: self._readable(at, some, wanted)
             )
-            entries = await _compared(log, [one.item for one in found])
+            entries = await _render_entries(log, [one.item for one in found])
         return ChangesPage(entries, cursor(left) if any(left) else None, cursor(ends))
 
-    async def follow(self, wanted: ChangesWanted, after: str | None, *, live: bool) -> AsyncGenerator[ToldChange, None]:
+    async def follow(self, wanted: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[ToldChange, None]:
         """Yield changes, oldest first within each partition."""
-        at = await reached(self._store, self._partitions) if after is None else places_of(after, self._partitions)
+        at = (
+            await read_view_offsets(self._store, self._partitions)
+            if after is None
+            else places_of(after, self._partitions)
+        )
         async with self._opened() as log:
             for partition, place in enumerate(at):
                 if place > await log.end(partition):
@@ -95,12 +99,12 @@ class LogChanges:
                     raise NotAsked(message)
             while True:
                 idle = True
-                for partition, end in enumerate(await reached(self._store, self._partitions)):
+                for partition, end in enumerate(await read_view_offsets(self._store, self._partitions)):
                     while at[partition] < end:
                         some, read_until = await self._read_on(log, partition, wanted.tenant, at[partition], end)
                         looked = time.monotonic()
                         found = await self._readable(partition, some, wanted, erasures=True)
-                        entries = await _compared(log, [one.item for one in found])
+                        entries = await _render_entries(log, [one.item for one in found])
                         for one, entry in zip(found, entries, strict=True):
                             if time.monotonic() - looked > _FRESH:
                                 break  # the reader was slow, and something may have been hidden since: check again
@@ -126,7 +130,7 @@ class LogChanges:
         return records, (records[-1].offset if records else offsets[-1]) + 1
 
     async def _readable(
-        self, partition: int, records: Sequence[FactRecord], wanted: ChangesWanted, *, erasures: bool = False
+        self, partition: int, records: Sequence[FactRecord], wanted: ChangeFilter, *, erasures: bool = False
     ) -> Sequence[AtOffset[_Found]]:
         """Return the wanted changes among these records, in order, with the content that can still be read.
 
@@ -142,7 +146,7 @@ class LogChanges:
         entries = {(one.stream, one.version): one for one in history(told) if one.erased is None}
         found = []
         for fact, owner in zip(facts, owners, strict=True):
-            one = _Found(entries.get((fact.stream, fact.version)) or _gone(fact), owner or _NOBODY)
+            one = _Found(entries.get((fact.stream, fact.version)) or _make_erased_entry(fact), owner or _NOBODY)
             if one.fits(wanted) or (erasures and one.entry.took):
                 found.append(AtOffset(fact.offset, fact.time, one))
         return found
@@ -163,7 +167,7 @@ def _keys(fact: Fact) -> Sequence[str]:
     kind, tenant, identifier = kind_of(fact.stream), fact.tenant, own_id(fact.stream)
     entry = fact.subject.partition("/")[2]
     if fact.payload.TYPE.endswith("-deleted.v1"):
-        return (keys.hidden(tenant, "event" if entry else kind, identifier, entry),)
+        return (keys.hidden_key(tenant, "event" if entry else kind, identifier, entry),)
     match kind:
         case "group":
             return (keys.message(tenant, entry),)
@@ -190,19 +194,19 @@ def _owner(fact: Fact, rows: Mapping[str, Row], hiding: ErasedBelow) -> _Owner |
     if "id" not in row:
         return None
     if "invoker" in row:
-        return (row["agent"], row["invoker"]) if shown(row, hiding) else None
+        return (row["agent"], row["invoker"]) if is_visible(row, hiding) else None
     if "space" in row:
         space = rows.get(keys.space(fact.tenant, row["space"]), {})
         return (None, space["user"]) if "id" in space else None
     return None, row["user"]
 
 
-def _gone(fact: Fact) -> HistoryEntry:
+def _make_erased_entry(fact: Fact) -> HistoryEntry:
     at = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.subject, GONE)
     return HistoryEntry(*at, str(fact.source), fact.time, None, fact.command)
 
 
-async def _compared(log: Facts, found: Sequence[_Found]) -> Sequence[Json]:
+async def _render_entries(log: Facts, found: Sequence[_Found]) -> Sequence[Json]:
     """Return entries as JSON. For changed memories, add the earlier value if the log can find it quickly."""
     known: dict[str, Mapping[int, HistoryEntry]] = {}
     told = []

@@ -51,9 +51,9 @@ def places_of(text: str, partitions: int) -> list[int]:
     return places
 
 
-async def reached(store: Store, partitions: int) -> list[int]:
+async def read_view_offsets(store: Store, partitions: int) -> list[int]:
     """Return how far the views have come in each partition. Later reads include everything before that."""
-    found = [await store.reached(partition) for partition in range(partitions)]
+    found = [await store.read_checkpoint(partition) for partition in range(partitions)]
     return [0 if one is None else one.offset for one in found]
 
 

@@ -48,7 +48,7 @@ class StoreOversight:
         self._queries, self._due = StoreQueries(store, partitions), StoreDue(store, partitions)
         self._people = erasures.views
 
-    async def waiting(self, tenant: str) -> Sequence[Json]:
+    async def count_hidden(self, tenant: str) -> Sequence[Json]:
         """Return the number and age of what is hidden but not erased, by kind."""
         found: dict[str, list[int]] = {}
         for one in await self._due.hidden_of(tenant):
@@ -68,7 +68,7 @@ class StoreOversight:
     async def erasures(self, tenant: str, before: str | None, limit: int) -> ErasuresPage:
         """Return the erasures in progress, then the finished ones, newest first."""
         notes = [] if before is not None else await self._people.notes(tenant)
-        begun = [_begun(note) for note in reversed(notes) if note.what == "erasure"]
+        begun = [_describe_open_erasure(note) for note in reversed(notes) if note.what == "erasure"]
         sources = [Source(partition, keys.index("erasures", tenant)) for partition in range(self._partitions)]
         after = None if before is None else _parse_cursor(tenant, before)
         page = await merge_pages(self._store, sources, limit=limit + 1, after=after, newest_first=True)
@@ -88,7 +88,7 @@ class StoreOversight:
             note = next((one for one in await self._people.notes(tenant, person["user"]) if one.id == known), None)
             if note is None:
                 return await self.erasure(tenant, known)
-            return _begun(note) | {"reason": await self._erasures.explain_delay(note)}
+            return _describe_open_erasure(note) | {"reason": await self._erasures.explain_delay(note)}
         if owner is not None:
             return {"id": known, "kind": "owner", "time": None, "actor": None, "things": None, "state": "taking"}
         if ended is None:
@@ -152,6 +152,6 @@ def _describe_finished(row: Row) -> Json:
     return {**fields, "time": to_text(row["time"]), "state": "erased"}
 
 
-def _begun(note: Note) -> Json:
+def _describe_open_erasure(note: Note) -> Json:
     told = {"id": note.id, "kind": "person", "time": to_text(note.created), "actor": note.actor}
     return {**told, "things": len(note.things), "state": "hiding"}

@@ -45,7 +45,7 @@ class ErasureReceipts:
             deployment,
             count_rows,
             lambda: deployment.all_vectors()[0 if own is None else 1 :],
-            None if own is None else own.stored,
+            None if own is None else own.find_stored,
             FactIndex(store, deployment.partitions),
             read_commands,
         )
@@ -77,5 +77,5 @@ class ErasureReceipts:
                 return None
             behind = any(one.amount for one in found.remains if one.place in {"views", "vectors"})
             if late or not (behind or found.unseen):
-                return key.signed(found.make_receipt(begun))
+                return key.sign_document(found.make_receipt(begun))
             await asyncio.sleep(_PAUSE)

@@ -73,7 +73,7 @@ class Visible:
                 waited = loop.time() - self._since[partition]
                 pause = min(max(waited / _SHARE, _SHORTEST_PAUSE), _LONGEST_PAUSE)
                 try:
-                    found = await self._store.reached(partition)
+                    found = await self._store.read_checkpoint(partition)
                 except Unavailable:  # unavailable or being rebuilt; callers have their own timeouts
                     pause = _AWAY_PAUSE
                 else:
@@ -133,7 +133,7 @@ class KafkaCommands:
         partition = partition_of(envelope.slot, self._partitions)
         try:
             async with asyncio.timeout(self._write_wait):
-                outcome = await self._decided(partition, self._encode(envelope))
+                outcome = await self._await_outcome(partition, self._encode(envelope))
                 await self._visible.wait(partition, outcome.position)
         except TimeoutError:
             message = (
@@ -150,15 +150,15 @@ class KafkaCommands:
             try:
                 async with asyncio.timeout(self._write_wait):
                     if wait:
-                        await self._outcomes.listening()
-                    awaited = [listening.enter_context(self._outcomes.awaiting(one.id)) for one in envelopes]
+                        await self._outcomes.wait_until_listening()
+                    awaited = [listening.enter_context(self._outcomes.expect_outcome(one.id)) for one in envelopes]
                     offsets = await self._all_appended(placed, [self._encode(one) for one in envelopes])
             except TimeoutError:
                 message = "the commands were not taken in time; sending them again with the same ids is safe"
                 raise Unavailable(message) from None
             for one, offset in zip(awaited, offsets, strict=True):
                 one.sent(offset)
-            outcomes = await self._shown(placed, awaited, wait)
+            outcomes = await self._await_visible(placed, awaited, wait)
         return [Published(*one) for one in zip(placed, offsets, outcomes, strict=True)]
 
     def _read_first_checkpoint(self, partition: int) -> None:
@@ -173,25 +173,25 @@ class KafkaCommands:
         async def append(partition: int) -> None:
             chosen = [index for index, one in enumerate(placed) if one == partition]
             offsets.update(
-                zip(chosen, await self._appended(partition, [records[index] for index in chosen]), strict=True)
+                zip(chosen, await self._append_with_retry(partition, [records[index] for index in chosen]), strict=True)
             )
 
         await asyncio.gather(*map(append, dict.fromkeys(placed)))
         return [offsets[index] for index in range(len(records))]
 
-    async def _shown(
+    async def _await_visible(
         self, placed: Sequence[int], awaited: Sequence[PendingOutcome], wait: float
     ) -> Sequence[Outcome | None]:
         """Return the outcomes that reads show within `wait` seconds, and None for the others."""
         if not wait:
             return [None] * len(awaited)
 
-        async def shown(partition: int, one: PendingOutcome) -> Outcome:
+        async def await_one(partition: int, one: PendingOutcome) -> Outcome:
             outcome = await one.outcome()
             await self._visible.wait(partition, outcome.position)
             return outcome
 
-        tasks = [asyncio.create_task(shown(*both)) for both in zip(placed, awaited, strict=True)]
+        tasks = [asyncio.create_task(await_one(*both)) for both in zip(placed, awaited, strict=True)]
         try:
             await asyncio.wait(tasks, timeout=wait)
             return [task.result() if task.done() else None for task in tasks]
@@ -199,14 +199,14 @@ class KafkaCommands:
             for task in tasks:
                 task.cancel()
 
-    async def _decided(self, partition: int, record: CommandRecord) -> Outcome:
-        await self._outcomes.listening()
-        with self._outcomes.awaiting(record.headers["ce_id"]) as awaited:
-            (offset,) = await self._appended(partition, [record])
+    async def _await_outcome(self, partition: int, record: CommandRecord) -> Outcome:
+        await self._outcomes.wait_until_listening()
+        with self._outcomes.expect_outcome(record.headers["ce_id"]) as awaited:
+            (offset,) = await self._append_with_retry(partition, [record])
             awaited.sent(offset)
             return await awaited.outcome()
 
-    async def _appended(self, partition: int, records: Sequence[CommandRecord]) -> Sequence[int]:
+    async def _append_with_retry(self, partition: int, records: Sequence[CommandRecord]) -> Sequence[int]:
         while True:
             try:
                 return await self._log.append(partition, records)

@@ -21,7 +21,7 @@ _LOOK = 0.02
 _STORE_SECONDS = 2.0
 
 
-class Connected:
+class Connections:
     """Connections to Kafka and Redis. Use them only in the event loop that called `start`."""
 
     def __init__(self, settings: Settings) -> None:
@@ -97,7 +97,7 @@ class Connected:
         """Return a partition's checkpoint, None if it has no facts, or the reason why it cannot be read."""
         try:
             async with asyncio.timeout(_STORE_SECONDS):
-                return await self.store.reached(partition)
+                return await self.store.read_checkpoint(partition)
         except Unavailable as error:
             return str(error)
         except TimeoutError:
@@ -109,7 +109,7 @@ class Connected:
         for partition in range(self.partitions):
             while True:
                 try:
-                    await self.store.reached(partition)
+                    await self.store.read_checkpoint(partition)
                     break
                 except Unavailable:
                     if asyncio.get_running_loop().time() > deadline:

@@ -16,7 +16,7 @@ from mnemolog.domain.values.topics import COMMANDS, OUTCOMES
 from mnemolog.runtime.distributed.clients import app_name, cluster, redis, redis_files, store
 from mnemolog.runtime.distributed.remains import find_remains
 from mnemolog.runtime.operator import Operator
-from mnemolog.runtime.ports import Heard, PartitionProgress, progress
+from mnemolog.runtime.ports import PartitionOutcome, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
@@ -28,7 +28,7 @@ from mnemolog.workers.log.kafka_records import outcome_of
 from mnemolog.workers.log.kafka_tail import tail_topic
 
 
-class Distributed:
+class KafkaDeployment:
     """The port `Deployment` for the distributed runtime."""
 
     def __init__(self, settings: Settings) -> None:
@@ -85,9 +85,9 @@ class Distributed:
 
             return EdgeDump(self._settings.data / "vectors")
         from mnemolog.projections.qdrant_index.dump import QdrantDump
-        from mnemolog.runtime.distributed.qdrant import connected
+        from mnemolog.runtime.distributed.qdrant import create_qdrant_client
 
-        return QdrantDump(connected(self._settings), app_name(self._settings), beside=beside)
+        return QdrantDump(create_qdrant_client(self._settings), app_name(self._settings), beside=beside)
 
     @asynccontextmanager
     async def usage(self) -> AsyncIterator[Usage]:
@@ -107,10 +107,10 @@ class Distributed:
 
         return RemoteOperator(self._settings)
 
-    async def outcomes(self, last: int) -> AsyncIterator[Sequence[Heard]]:
+    async def outcomes(self, last: int) -> AsyncIterator[Sequence[PartitionOutcome]]:
         """Yield the newest outcomes, then new ones as they come."""
         async for records in tail_topic(cluster(self._settings), OUTCOMES, last):
-            yield _heard(records)
+            yield _decode_outcomes(records)
 
     async def command_ends(self) -> Sequence[int]:
         """Return the high watermarks, once the inbox is forwarded: commands may lie behind an open transaction."""
@@ -120,9 +120,9 @@ class Distributed:
 
     async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
         """Return what log, commands and files have of an erasure."""
-        return await find_remains(self._settings, found, commands, await self.uncleaned())
+        return await find_remains(self._settings, found, commands, await self.find_unpurged())
 
-    async def uncleaned(self) -> Sequence[NotPurged]:
+    async def find_unpurged(self) -> Sequence[NotPurged]:
         """Return whether Redis' files may contain erased data."""
         files = redis_files(self._settings)
         try:
@@ -130,7 +130,7 @@ class Distributed:
         finally:
             await files.close()
 
-    async def projected(self) -> tuple[str, Sequence[PartitionProgress]]:
+    async def read_view_status(self) -> tuple[str, Sequence[PartitionProgress]]:
         """Return the live version of the views, and how far it is behind the log."""
         from mnemolog.projections.redis_store.client import Wire
         from mnemolog.projections.redis_store.versions import RedisVersions
@@ -152,5 +152,5 @@ class Distributed:
         return await rebuild(self._settings, bar, min(jobs, self.partitions), accept=accept)
 
 
-def _heard(records: Sequence[Any]) -> Sequence[Heard]:
-    return [Heard(record.partition, decode_outcome(outcome_of(record)[1])) for record in records]
+def _decode_outcomes(records: Sequence[Any]) -> Sequence[PartitionOutcome]:
+    return [PartitionOutcome(record.partition, decode_outcome(outcome_of(record)[1])) for record in records]

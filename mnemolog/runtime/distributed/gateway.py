@@ -17,31 +17,31 @@ from typing import TYPE_CHECKING
 import uvicorn
 
 from mnemolog.domain.ports.storage import Log, Store
-from mnemolog.gateway.middleware import Gate, Watching
+from mnemolog.gateway.middleware import Gate, MonitoringMiddleware
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import Backend, build_services
 from mnemolog.runtime.console.receipts import ErasureReceipts
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.distributed.clients import cluster, store
-from mnemolog.runtime.distributed.connection import Connected
-from mnemolog.runtime.distributed.deployment import Distributed
+from mnemolog.runtime.distributed.connection import Connections
+from mnemolog.runtime.distributed.deployment import KafkaDeployment
 from mnemolog.runtime.http_app import build_app
-from mnemolog.runtime.http_server import announce, bound, for_pages, http_server, told_when_ready
+from mnemolog.runtime.http_server import announce, bind_socket, for_pages, http_server, told_when_ready
 from mnemolog.runtime.monitoring.instrumentation import Watch, WatchedSearch
 from mnemolog.runtime.monitoring.partitions import LocalRole, page
-from mnemolog.runtime.monitoring.tracing import tracing
+from mnemolog.runtime.monitoring.tracing import create_tracing
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.auditor_key import receipt_key
-from mnemolog.runtime.retention.usage_log import Flushing, recorder, show_usage
-from mnemolog.runtime.search.index_thread import Indexing, kept_in
-from mnemolog.runtime.search.model import Loading, WaitingEmbedder
+from mnemolog.runtime.retention.usage_log import UsageFlusher, recorder, show_usage
+from mnemolog.runtime.search.index_thread import IndexThread, kept_in
+from mnemolog.runtime.search.model import LazyIndex, WaitingEmbedder
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import propose_each
 from mnemolog.workers.log.kafka import KafkaLog
 
 if TYPE_CHECKING:
-    from mnemolog.runtime.distributed.qdrant import Searching
+    from mnemolog.runtime.distributed.qdrant import RemoteSearch
 
 _log = logging.getLogger(__name__)
 
@@ -49,7 +49,7 @@ _log = logging.getLogger(__name__)
 def serve(settings: Settings) -> int:
     """Run a gateway until it is stopped; return the exit code."""
     folder = Folder(settings.data)
-    with bound(settings) as listening:
+    with bind_socket(settings) as listening:
         loops = uvicorn.Config("", lifespan="off", log_config=None).get_loop_factory()
         with asyncio.Runner(loop_factory=loops) as runner:
             runner.run(_serve(settings, folder, listening))
@@ -58,18 +58,18 @@ def serve(settings: Settings) -> int:
 
 async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -> None:
     """Print the address, then connect and serve at the same time. At the end, close everything in reverse order."""
-    held = Connected(settings)
+    held = Connections(settings)
     held.signatory.ready()
-    watch = Watch(tracing("gateway"))
+    watch = Watch(create_tracing("gateway"))
     token_key = _token_key(settings, folder)
     try:
-        async with _index(settings, folder, watch) as index, _asking(index.loading, settings) as asked:
+        async with _index(settings, folder, watch) as index, _open_query_embedder(index.loading, settings) as asked:
             models = index.loading
             search = ScopedSearch(
                 held.store,
                 models,
                 asked,
-                index.indexed,
+                index.wait_indexed,
                 wait=settings.search_wait,
                 partitions=held.partitions,
                 behind=index.behind,
@@ -78,9 +78,9 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
             async def ready() -> Mapping[str, str]:
                 return await held.trouble() or index.trouble()  # that waits for the same servers
 
-            where = Distributed(settings)
+            where = KafkaDeployment(settings)
             counted = recorder(settings, now, secrets.token_bytes)
-            roles = [LocalRole("vectors", index.conditions, held.end)] if isinstance(index, Indexing) else []
+            roles = [LocalRole("vectors", index.conditions, held.end)] if isinstance(index, IndexThread) else []
 
             async def render_metrics() -> bytes:
                 if counted is not None:
@@ -110,8 +110,8 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                 receipts=receipts,
                 metrics=render_metrics,
             )
-            flushing = None if counted is None else Flushing(counted, where.usage)
-            server = http_server(for_pages(Watching(Gate(app, lambda: held.connected), watch), settings))
+            flushing = None if counted is None else UsageFlusher(counted, where.usage)
+            server = http_server(for_pages(MonitoringMiddleware(Gate(app, lambda: held.connected), watch), settings))
             announce(settings, listening, f"Kafka at {settings.kafka}")
             with told_when_ready(index.trouble):
                 async with asyncio.TaskGroup() as group:
@@ -127,17 +127,17 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
         watch.tracing.close()
 
 
-def _index(settings: Settings, folder: Folder, watch: Watch) -> AbstractAsyncContextManager[Indexing | Searching]:
+def _index(settings: Settings, folder: Folder, watch: Watch) -> AbstractAsyncContextManager[IndexThread | RemoteSearch]:
     """Return the index to search: the Qdrant server that the workers fill, or this gateway's own."""
     if settings.qdrant:
-        from mnemolog.runtime.distributed.qdrant import searching
+        from mnemolog.runtime.distributed.qdrant import open_remote_search
 
-        return searching(settings)
-    return _kept(settings, folder, watch)
+        return open_remote_search(settings)
+    return _run_own_index(settings, folder, watch)
 
 
 @asynccontextmanager
-async def _asking(loading: Loading, settings: Settings) -> AsyncIterator[WaitingEmbedder]:
+async def _open_query_embedder(loading: LazyIndex, settings: Settings) -> AsyncIterator[WaitingEmbedder]:
     """Provide an embedder for queries that waits for the model to load."""
     asked = WaitingEmbedder(loading, settings.search_wait)
     try:
@@ -147,19 +147,21 @@ async def _asking(loading: Loading, settings: Settings) -> AsyncIterator[Waiting
 
 
 @asynccontextmanager
-async def _kept(settings: Settings, folder: Folder, watch: Watch) -> AsyncIterator[Indexing]:
+async def _run_own_index(settings: Settings, folder: Folder, watch: Watch) -> AsyncIterator[IndexThread]:
     """Keep an index in this process, filled by a thread with its own clients."""
 
     @asynccontextmanager
-    async def followed() -> AsyncIterator[tuple[Log, Store]]:
-        log, views = KafkaLog(cluster(settings).following()), store(settings)
+    async def open_sources() -> AsyncIterator[tuple[Log, Store]]:
+        log, views = KafkaLog(cluster(settings).for_followers()), store(settings)
         try:
             yield log, views
         finally:
             await log.close()
             await views.close()
 
-    index = Indexing(followed, kept_in(folder, settings), partitions=settings.partitions, watch=watch, begun=_expect)
+    index = IndexThread(
+        open_sources, kept_in(folder, settings), partitions=settings.partitions, watch=watch, begun=_expect
+    )
     index.start()
     try:
         yield index

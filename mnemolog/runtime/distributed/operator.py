@@ -13,8 +13,8 @@ from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.runtime.distributed.clients import cluster
-from mnemolog.runtime.distributed.connection import Connected
-from mnemolog.runtime.operator import accepted, envelope_of
+from mnemolog.runtime.distributed.connection import Connections
+from mnemolog.runtime.operator import envelope_of, require_accepted
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.usage.kafka import KafkaUsage
 
@@ -28,7 +28,7 @@ class RemoteOperator:
 
     async def __aenter__(self) -> Self:
         """Connect, and wait until reads include everything in the log. Raises Unavailable."""
-        self._held = await Connected(self._settings).__aenter__()
+        self._held = await Connections(self._settings).__aenter__()
         try:
             await self._held.caught_up(self._settings.write_wait)
         except BaseException:
@@ -64,4 +64,4 @@ class RemoteOperator:
 
     async def submit(self, tenant: str, command: Command) -> Accepted:
         """Send a tenant's command and return its acceptance once reads show it. Raises CommandRejected, Unavailable."""
-        return accepted(await self._held.commands.submit(envelope_of(tenant, command)))
+        return require_accepted(await self._held.commands.submit(envelope_of(tenant, command)))

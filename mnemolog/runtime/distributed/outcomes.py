@@ -83,7 +83,7 @@ class Outcomes:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
 
-    async def listening(self) -> None:
+    async def wait_until_listening(self) -> None:
         """Wait until the consumer receives all outcomes of later commands."""
         await self._listening.wait()
 
@@ -97,7 +97,7 @@ class Outcomes:
         return f"Kafka has not answered for {silent:.0f} s" if all(heard) and silent > _SILENT else None
 
     @contextlib.contextmanager
-    def awaiting(self, command: str) -> Iterator[PendingOutcome]:
+    def expect_outcome(self, command: str) -> Iterator[PendingOutcome]:
         """Receive the outcome of a command that will be published within the `with` block."""
         one = PendingOutcome()
         several = self._awaited.setdefault(command, [])

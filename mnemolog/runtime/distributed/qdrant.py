@@ -27,8 +27,8 @@ from mnemolog.runtime.distributed.clients import app_name, store
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.process.threads import Unwaited
-from mnemolog.runtime.search.model import Loading, load_indexed
+from mnemolog.runtime.process.threads import DetachedThread
+from mnemolog.runtime.search.model import LazyIndex, load_indexed
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import qdrant_options
 
@@ -43,7 +43,7 @@ _LONGEST_PAUSE = 0.05
 _WRITE_SECONDS = 30
 
 
-def connected(settings: Settings, seconds: float = _WRITE_SECONDS) -> AsyncQdrantClient:
+def create_qdrant_client(settings: Settings, seconds: float = _WRITE_SECONDS) -> AsyncQdrantClient:
     """Return a client of the Qdrant server in the settings. It does not connect yet."""
     logging.getLogger("httpx").setLevel(logging.WARNING)  # it logs each request
     options = qdrant_options(settings)
@@ -61,7 +61,7 @@ def open_vectors(settings: Settings, embedder: Embedder, seconds: float = _WRITE
     """Return the index in the settings for the embedder's model. It does not connect yet."""
     collection = describe_collection(settings, embedder)
     exact_up_to = math.inf if settings.search_exact else EXACT_UP_TO
-    return QdrantVectors(connected(settings, seconds), collection, exact_up_to=exact_up_to)
+    return QdrantVectors(create_qdrant_client(settings, seconds), collection, exact_up_to=exact_up_to)
 
 
 async def models_used(settings: Settings) -> Sequence[str]:
@@ -71,7 +71,7 @@ async def models_used(settings: Settings) -> Sequence[str]:
     """
     if not moves(settings.model):
         return ()
-    client = connected(settings)
+    client = create_qdrant_client(settings)
     try:
         while True:
             try:
@@ -95,7 +95,7 @@ def group(settings: Settings) -> str:
 
 
 @asynccontextmanager
-async def indexing(
+async def open_index_work(
     watch: Watch, settings: Settings, log: Log, assignment: object
 ) -> AsyncIterator[Callable[[PartitionHealth], Awaitable[None]]]:
     """Provide the work of filling Qdrant: one model for all partitions of the process, on its own thread."""
@@ -107,12 +107,12 @@ async def indexing(
     async def work(condition: PartitionHealth) -> None:
         partition = condition.partition
 
-        async def begun() -> Indexer:
+        async def create_indexer() -> Indexer:
             views.expect(partition, await log.end(partition))  # or a partition without facts would seem lost
-            indexed = partial(watch.applied, "vectors", condition)
+            indexed = partial(watch.record_batch, "vectors", condition)
             return Indexer(log, views, vectors, embedder, partition, Room(threads), indexed=indexed)
 
-        await index(begun, views, condition, watch.metrics)
+        await index(create_indexer, views, condition, watch.metrics)
 
     try:
         yield work
@@ -144,10 +144,10 @@ async def _follow(indexer: Indexer, views: Store, condition: PartitionHealth, me
         failed = indexer.failed
         if read:
             continue
-        condition.took()
+        condition.report_caught_up()
         for _ in range(_LOOKS):
             await asyncio.sleep(_LOOK)
-            projected = await views.reached(condition.partition)
+            projected = await views.read_checkpoint(condition.partition)
             if projected is not None and projected.offset > indexer.offset:
                 break
 
@@ -155,17 +155,17 @@ async def _follow(indexer: Indexer, views: Store, condition: PartitionHealth, me
 # ---- a gateway -------------------------------------------------------------------------------------------------------
 
 
-class Searching:
+class RemoteSearch:
     """What a gateway needs for searches: the model for queries, loaded on a thread, and the index of the workers."""
 
-    def __init__(self, loading: Loading) -> None:
+    def __init__(self, loading: LazyIndex) -> None:
         """Does not load anything yet."""
         self.loading = loading
         self._outage = ""
 
     def start(self) -> None:
         """Start loading the model."""
-        Unwaited(self.loading.load, "mnemolog-model").start()
+        DetachedThread(self.loading.load, "mnemolog-model").start()
 
     def trouble(self) -> dict[str, str]:
         """Return what prevents searches now, for the gateway's health check."""
@@ -186,7 +186,7 @@ class Searching:
                 self._outage = str(error)
             await asyncio.sleep(_PAUSE if self.loading.ready else _RETRY)
 
-    async def indexed(self, partition: int, offset: int, seconds: float) -> bool:
+    async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
         """Wait until the workers have indexed a fact offset; return whether they have. Raises Unavailable."""
         loop = asyncio.get_running_loop()
         deadline, pause = loop.time() + seconds, _FIRST_PAUSE
@@ -199,16 +199,16 @@ class Searching:
 
 
 @asynccontextmanager
-async def searching(settings: Settings) -> AsyncIterator[Searching]:
+async def open_remote_search(settings: Settings) -> AsyncIterator[RemoteSearch]:
     """Load the model, and close the client at the end."""
 
-    def opened(embedder: Embedder) -> Vectors:
+    def open_index(embedder: Embedder) -> Vectors:
         return open_vectors(settings, embedder, settings.search_wait)
 
     def load() -> Embedder:
         return load_indexed(settings, asyncio.run(models_used(settings)))  # in a thread of its own
 
-    made = Searching(Loading(load, opened))
+    made = RemoteSearch(LazyIndex(load, open_index))
     made.start()
     probing = asyncio.create_task(made.probe(), name="mnemolog-qdrant-probe")
     try:

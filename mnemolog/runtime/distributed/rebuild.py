@@ -55,11 +55,11 @@ async def _side_by_side(settings: Settings, rebuild: str, jobs: int, told: OnPro
     """Fill the partitions of a version in parallel processes."""
     each = [(settings, rebuild, version, number) for number in range(settings.partitions)]
     with pool.processes(jobs, told) as several:
-        async for _ in several.run(filled, each):
+        async for _ in several.run(fill_in_process, each):
             pass
 
 
-def filled(settings: Settings, rebuild: str, version: str, partition: int, told: OnProgress) -> None:
+def fill_in_process(settings: Settings, rebuild: str, version: str, partition: int, told: OnProgress) -> None:
     """Fill one partition of a version. Runs in its own process, which may outlive the main one."""
 
     async def fill_it() -> None:
@@ -67,7 +67,7 @@ def filled(settings: Settings, rebuild: str, version: str, partition: int, told:
         views = RedisStore(client, app=app, version=version)
         try:
             await log.start()
-            async with RedisVersions(Wire(client), app, rebuild).rebuilding():
+            async with RedisVersions(Wire(client), app, rebuild).lock_rebuild():
                 await fill(log, views, partition, told)
         finally:
             await views.close()

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from mnemolog.audit.proof.slot_scan import Footprint
-from mnemolog.domain.ports.usage import HOUR, UsageWanted
+from mnemolog.domain.ports.usage import HOUR, UsageFilter
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, USAGE
 from mnemolog.runtime.distributed.clients import cluster
@@ -52,7 +52,7 @@ async def find_remains(
     if where.topic(INBOX) in topics:
         remains.append(await describe_older("inbox", INBOX))
     if found.wide and not any(one.amount for one in remains):  # this reads the whole topic, so it comes last
-        counts = await KafkaUsage(where).count_uncompacted(UsageWanted(found.tenant, before=found.time))
+        counts = await KafkaUsage(where).count_uncompacted(UsageFilter(found.tenant, before=found.time))
         remains.append(describe("usage", USAGE, counts, "removed records that are not compacted away"))
     for one in files:
         # Only the oldest removal that waits is known, and projectors may have been late with this one.

@@ -1,6 +1,6 @@
 """`mnemolog worker retention`: the retention worker on Kafka and Redis.
 
-`UsageFollowing` removes the usage records of erased data, and keeps partitions without new records compacted.
+`UsageFollower` removes the usage records of erased data, and keeps partitions without new records compacted.
 `expire_commands` deletes decided commands, which contain what was written, sooner than their topic would.
 """
 
@@ -20,12 +20,12 @@ from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.times import SECOND
 from mnemolog.domain.values.topics import COMMANDS, INBOX
 from mnemolog.runtime.distributed.clients import cluster, redis_files
-from mnemolog.runtime.distributed.connection import Connected
+from mnemolog.runtime.distributed.connection import Connections
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.retention.loop import RetentionPorts, retaining
+from mnemolog.runtime.retention.loop import RetentionPorts, build_retention_loop
 from mnemolog.runtime.retention.remains import redis
-from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageErasing
+from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import forwarded_offsets
 from mnemolog.workers.log.kafka import KafkaLog
@@ -39,12 +39,12 @@ _EXPIRE_SECONDS = 60.0
 _MARK_SECONDS = 3_600.0
 
 
-class UsageFollowing:
+class UsageFollower:
     """Checks the log for erasures every few seconds, with its own connection."""
 
     def __init__(self, settings: Settings, usage: KafkaUsage, pause: float = _PAUSE) -> None:
         """`usage` belongs to the caller, who closes it."""
-        self._cluster = cluster(settings).following()
+        self._cluster = cluster(settings).for_followers()
         self._places = FollowedOffsets(_file(settings))
         self._usage = usage
         self._pause = pause
@@ -52,7 +52,7 @@ class UsageFollowing:
     async def run(self) -> None:
         """Run until cancelled. If something is unavailable, try again later."""
         log = KafkaLog(self._cluster)
-        erasing = UsageErasing(log, self._usage, self._places, self._cluster.partitions, clock=now)
+        erasing = UsageEraser(log, self._usage, self._places, self._cluster.partitions, clock=now)
         marked = time.monotonic()
         try:
             while True:
@@ -73,7 +73,7 @@ async def expire_commands(where: Cluster, store: Store, until: int) -> None:
     forwarded = await forwarded_offsets(where)
     if forwarded:  # first, because a router that has lost its offsets looks in the commands for what it has forwarded
         await delete_old(where, INBOX, until, forwarded)
-    reached = [await store.reached(partition) for partition in range(where.partitions)]
+    reached = [await store.read_checkpoint(partition) for partition in range(where.partitions)]
     await delete_old(where, COMMANDS, until, {n: at.position.offset for n, at in enumerate(reached) if at})
 
 
@@ -87,13 +87,13 @@ class RetainingRole:
     def __init__(self, settings: Settings, watch: Watch) -> None:
         """Does not connect yet."""
         self._settings = settings
-        self._held = Connected(settings)
+        self._held = Connections(settings)
         self._usage = KafkaUsage(cluster(settings))
         held = self._held
         self._files = redis_files(settings)
         ports = RetentionPorts(self._propose, held.store, self._usage, held.partitions)
-        self._retaining = retaining(settings, ports, now, watch.metrics, [redis(self._files)])
-        self._following = UsageFollowing(settings, self._usage)
+        self._retaining = build_retention_loop(settings, ports, now, watch.metrics, [redis(self._files)])
+        self._following = UsageFollower(settings, self._usage)
 
     async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         return await asyncio.gather(*map(self._held.commands.submit, envelopes))

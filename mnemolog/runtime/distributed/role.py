@@ -50,7 +50,7 @@ class WorkerRole:
         self._settings = settings
         self._topic = topic
         self._opened = opened
-        where = cluster(settings).following()
+        where = cluster(settings).for_followers()
         self._log = KafkaLog(where)
         self._assignment = Assignment(where, topic, group or name, self._work, handover)
         self._doing: MonitoredWork | None = None

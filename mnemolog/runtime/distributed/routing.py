@@ -65,7 +65,7 @@ class RouterRole(WorkerRole):
 
 @asynccontextmanager
 async def _open_work(watch: Watch, settings: Settings, *_: object) -> AsyncIterator[MonitoredWork]:
-    where, encode = cluster(settings).following(), Signatory(settings).encode
+    where, encode = cluster(settings).for_followers(), Signatory(settings).encode
 
     async def work(condition: PartitionHealth) -> None:
         while True:
@@ -75,7 +75,7 @@ async def _open_work(watch: Watch, settings: Settings, *_: object) -> AsyncItera
                         condition.works(router.position)
                         refused = router.refused
                         records = await router.step()
-                        condition.took(records[-1].time if records else None)
+                        condition.report_caught_up(records[-1].time if records else None)
                         watch.metrics.dead_letters.inc(router.refused - refused)
             except Unavailable as error:
                 condition.waits(str(error))

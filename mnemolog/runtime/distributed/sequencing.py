@@ -28,7 +28,7 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.hosting.assignment import Assignment, Handover
 from mnemolog.workers.hosting.membership import HEARTBEAT
 from mnemolog.workers.retention.eraser import proposals
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_file import SnapshotFolder
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
@@ -60,7 +60,7 @@ def create_role(settings: Settings, watch: Watch) -> WorkerRole:
     return WorkerRole(settings, "sequencer", COMMANDS, partial(_open_work, watch, snapshots), handover=handover)
 
 
-async def _stand_by(sequencing: Sequencing, condition: PartitionHealth, assignment: Assignment) -> None:
+async def _stand_by(sequencing: SequencerLoop, condition: PartitionHealth, assignment: Assignment) -> None:
     """Follow the facts of a partition until the group makes this process its owner."""
     partition = condition.partition
     while assignment.is_standby(partition):
@@ -77,7 +77,7 @@ async def _stand_by(sequencing: Sequencing, condition: PartitionHealth, assignme
 
 async def sequence(
     log: Log,
-    create: Callable[[], Sequencing],
+    create: Callable[[], SequencerLoop],
     condition: PartitionHealth,
     settled: Callable[[], Awaitable[None]],
     mark_seconds: float = _MARK_SECONDS,
@@ -111,7 +111,7 @@ async def sequence(
 
 async def _decide(
     log: Log,
-    sequencing: Sequencing,
+    sequencing: SequencerLoop,
     condition: PartitionHealth,
     mark_seconds: float,
     encode: Encode,
@@ -133,7 +133,7 @@ async def _decide(
                 written, settled = now, False
                 decided.set()
                 continue  # `step` waits at the end of the log, so this loop does not spin
-            condition.took()
+            condition.report_caught_up()
             if now - written > mark_seconds:
                 await sequencing.mark()
                 written = now
@@ -146,7 +146,7 @@ async def _decide(
 
 
 async def _erase(
-    log: Log, sequencing: Sequencing, condition: PartitionHealth, encode: Encode, decided: asyncio.Event
+    log: Log, sequencing: SequencerLoop, condition: PartitionHealth, encode: Encode, decided: asyncio.Event
 ) -> None:
     """Propose the next steps of erasures, after the earlier ones are decided. `decided` is set when commands were.
 
@@ -205,16 +205,16 @@ async def _open_work(
 
 def _create_sequencing(
     settings: Settings, log: Log, database: Callable[[], sqlite3.Connection], condition: PartitionHealth, watch: Watch
-) -> Sequencing:
+) -> SequencerLoop:
     rules = settings.rules()
     unsaved = partial(_log.warning, "the state of partition %d will be saved later: %s", condition.partition)
-    return Sequencing(
+    return SequencerLoop(
         log,
         lambda: SqliteSnapshot(database(), rules, unsaved),
         rules,
         condition.partition,
         settings.partitions,
-        committed=partial(watch.committed, condition),
-        replayed=partial(watch.replayed, condition),
+        committed=partial(watch.record_commit, condition),
+        replayed=partial(watch.record_replay, condition),
         accept_loss=settings.accept_lost_commands,
     )

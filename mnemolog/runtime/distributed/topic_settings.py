@@ -40,7 +40,7 @@ class TopicSpec:
     optional: bool = False
 
 
-def wanted(
+def declare_topics(
     where: Cluster, *, replication: int = 0, in_sync: int = 0, accepted: Collection[str] = ()
 ) -> Sequence[TopicSpec]:
     """Return the declared topics, without the `accepted` settings, which this cluster does not let us choose.
@@ -77,7 +77,7 @@ def differences(topic: TopicSpec, there: ExistingTopic | None) -> list[str]:
         said.append(f"{topic.name}: has {there.partitions} partitions, MNEMOLOG_PARTITIONS says {topic.partitions}")
     if topic.replication and there.replication != topic.replication:
         said.append(f"{topic.name}: has {there.replication} replicas, expected {topic.replication}")
-    differing = _differing(topic.settings, there)
+    differing = _find_differing(topic.settings, there)
     return said + [f"{topic.name}: {name} is {value}, expected {topic.settings[name]}" for name, value in differing]
 
 
@@ -87,11 +87,11 @@ def advice(topic: TopicSpec, there: ExistingTopic | None) -> list[str]:
         return [f"{topic.name}: is missing, and all else works without it; mnemolog topics create makes it"]
     return [
         f"{topic.name}: {name} is {value}, better {topic.advised[name]}: {_FOLLOWS.get(name, _LATER)}"
-        for name, value in (_differing(topic.advised, there) if there else ())
+        for name, value in (_find_differing(topic.advised, there) if there else ())
     ]
 
 
-def _differing(settings: Mapping[str, str], there: ExistingTopic) -> Sequence[tuple[str, str]]:
+def _find_differing(settings: Mapping[str, str], there: ExistingTopic) -> Sequence[tuple[str, str]]:
     """Return name and value of the settings that are not as declared."""
     return [
         (name, there.settings.get(name, "not known"))

@@ -27,7 +27,7 @@ from mnemolog.runtime.distributed.role import MonitoredWork, WorkerRole
 from mnemolog.runtime.distributed.routing import RouterRole
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.monitoring.tracing import tracing
+from mnemolog.runtime.monitoring.tracing import create_tracing
 from mnemolog.runtime.monitoring.worker_page import Health
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.hosting.assignment import Assignment
@@ -40,12 +40,12 @@ _RETRY = 0.5
 
 async def project(log: Log, store: Store, condition: PartitionHealth, watch: Watch) -> None:
     """Project a partition until cancelled. `step` waits at the end of the log, so this loop does not spin."""
-    applied = partial(watch.applied, "projector", condition)
+    applied = partial(watch.record_batch, "projector", condition)
     projector = Projector(log, store, condition.partition, applied=applied)
     while True:
         try:
             if not await projector.step():
-                condition.took()
+                condition.report_caught_up()
             condition.works(projector.checkpoint.offset)
         except Unavailable as error:
             condition.waits(str(error))
@@ -55,16 +55,16 @@ async def project(log: Log, store: Store, condition: PartitionHealth, watch: Wat
 
 def run(settings: Settings, role: str) -> None:
     """Run one role, or all, until a signal or a failure. Never returns, but raises SystemExit."""
-    watch = Watch(tracing(role))
+    watch = Watch(create_tracing(role))
     roles = {
         "sequencer": sequencing.create_role(settings, watch),
         "router": RouterRole(settings, watch),
-        "projector": WorkerRole(settings, "projector", FACTS, partial(_projecting, watch)),
+        "projector": WorkerRole(settings, "projector", FACTS, partial(_open_projection_work, watch)),
     }
     if settings.qdrant:
-        from mnemolog.runtime.distributed.qdrant import group, indexing
+        from mnemolog.runtime.distributed.qdrant import group, open_index_work
 
-        roles["vectors"] = WorkerRole(settings, "vectors", FACTS, partial(indexing, watch), group(settings))
+        roles["vectors"] = WorkerRole(settings, "vectors", FACTS, partial(open_index_work, watch), group(settings))
     elif role == "vectors":
         message = "MNEMOLOG_QDRANT must name the Qdrant server that this worker fills, like http://127.0.0.1:6333"
         raise BadConfiguration(message)
@@ -86,25 +86,25 @@ def run(settings: Settings, role: str) -> None:
     sequences = role in {"sequencer", "all"}
     patience = PATIENCE + (settings.handover_seconds if sequences else 0)
     try:
-        with _alone(settings) if sequences else nullcontext():
+        with _lock_snapshots(settings) if sequences else nullcontext():
             host(f"mnemolog-{role}", hosted, _folder(settings.data / "faust"), patience)
     finally:
         watch.tracing.close()
 
 
-def _alone(settings: Settings) -> SequencingLock:
+def _lock_snapshots(settings: Settings) -> SequencingLock:
     """Return a lock on the snapshots: a second sequencer would overwrite them with older state."""
     return SequencingLock(Folder(settings.data), "sequencer", "snapshots.lock")
 
 
 @asynccontextmanager
-async def _projecting(
+async def _open_projection_work(
     watch: Watch, settings: Settings, log: KafkaLog, assignment: Assignment
 ) -> AsyncIterator[MonitoredWork]:
     """Provide the work of projecting into Redis."""
     del assignment
     files = redis_files(settings)
-    views = store(settings, files.dropping)
+    views = store(settings, files.note_drop)
     rewriting = asyncio.create_task(files.run(), name="mnemolog-redis-files")
     try:
         yield lambda condition: project(log, views, condition, watch)

@@ -28,14 +28,14 @@ from typing import Self
 from mnemolog.audit.transfer.erasure_list import Erasures, write
 from mnemolog.audit.transfer.export import manifest_text, parsed_manifest
 from mnemolog.domain.ports.audit import OnProgress
-from mnemolog.domain.ports.usage import UsageWanted
+from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.errors import Corrupt, Malformed, Unavailable
 from mnemolog.domain.values.times import from_text, to_text
 from mnemolog.files import FileLock, fsync_path
-from mnemolog.runtime.data_folder import Folder, existing
-from mnemolog.runtime.deployment import audited, operator
+from mnemolog.runtime.data_folder import Folder, require_folder
+from mnemolog.runtime.deployment import open_audit_log, operator
 from mnemolog.runtime.operator import CommandRejected
-from mnemolog.runtime.operator_reads import shown
+from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention.erasure_list import apply
@@ -70,7 +70,7 @@ class BackupManifest:
 
 def create_backup(settings: Settings, target: Path) -> tuple[BackupManifest, int]:
     """Copy a data folder. Return the manifest, and the length of its list of erasures."""
-    source = existing(settings)
+    source = require_folder(settings)
     if target.exists() and not (target.is_dir() and not any(target.iterdir())):
         message = f"{target} is there already; name a new folder, or a new file that ends with {TAR}"
         raise Unavailable(message)
@@ -81,7 +81,7 @@ def create_backup(settings: Settings, target: Path) -> tuple[BackupManifest, int
     except (OSError, sqlite3.OperationalError) as error:
         message = f"the backup {target} cannot be written: {error}"
         raise Unavailable(message) from error
-    asyncio.run(shown(settings, None))
+    asyncio.run(record_reads(settings, None))
     return manifest, erasures
 
 
@@ -113,14 +113,14 @@ def _working_folder(work: Path, like: str) -> Iterator[Path]:
             _lock_beside(left).path.unlink(missing_ok=True)
     work.mkdir()
     try:
-        with locked(work):
+        with lock_folder(work):
             yield work
     finally:
         shutil.rmtree(work, ignore_errors=True)
 
 
 @contextmanager
-def locked(folder: Path) -> Iterator[None]:
+def lock_folder(folder: Path) -> Iterator[None]:
     """Lock a working folder to show that it is in use. The lock also ends with the process."""
     lock = _lock_beside(folder)
     try:
@@ -259,11 +259,11 @@ async def _apply_erasures(
     The whole usage log is deleted: it has names and search texts, and no list says which of them were erased since.
     """
     usage = Folder(settings.data).usage()
-    await usage.remove(UsageWanted())
+    await usage.remove(UsageFilter())
     await usage.close()
     done = 0
     if erasures is not None:
-        async with audited(settings) as here, operator(settings) as held:
+        async with open_audit_log(settings) as here, operator(settings) as held:
             done = await apply(here, held, erasures, on_progress, force=force)
     log = Folder(settings.data).log()
     await log.scrub()

@@ -14,11 +14,11 @@ from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder, SequencingLock, existing
+from mnemolog.runtime.data_folder import Folder, SequencingLock, require_folder
 from mnemolog.runtime.embedded.remains import find_remains
 from mnemolog.runtime.embedded.views import fill_views, open_views
 from mnemolog.runtime.operator import Operator
-from mnemolog.runtime.ports import Heard, PartitionProgress, progress
+from mnemolog.runtime.ports import PartitionOutcome, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import Bar
 from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
@@ -46,7 +46,7 @@ class DataFolder:
     @asynccontextmanager
     async def log(self) -> AsyncIterator[Log]:
         """Open the log. A server may run on the folder at the same time."""
-        log = existing(self._settings).log()
+        log = require_folder(self._settings).log()
         try:
             yield log
         finally:
@@ -68,7 +68,7 @@ class DataFolder:
         """Open the tables of the views."""
         from mnemolog.projections.stores.sqlite_dump import SqliteDump
 
-        folder = existing(self._settings)
+        folder = require_folder(self._settings)
         await (await open_views(folder)).close()
         connection = folder.connection()
         try:
@@ -92,7 +92,7 @@ class DataFolder:
     @asynccontextmanager
     async def usage(self) -> AsyncIterator[Usage]:
         """Open the tables of the usage log."""
-        usage = existing(self._settings).usage()
+        usage = require_folder(self._settings).usage()
         try:
             yield usage
         finally:
@@ -104,14 +104,14 @@ class DataFolder:
 
         return LocalOperator(self._settings, new=new)
 
-    async def outcomes(self, last: int) -> AsyncIterator[Sequence[Heard]]:
+    async def outcomes(self, last: int) -> AsyncIterator[Sequence[PartitionOutcome]]:
         """Yield the newest outcomes, then new ones as they come."""
-        log = existing(self._settings).log()
+        log = require_folder(self._settings).log()
         try:
             at, limit = max(0, await log.outcomes_end(0) - last), last
             while True:
                 found = await log.outcomes(0, at, limit)
-                yield [Heard(0, decode_outcome(record)) for _, record in found]
+                yield [PartitionOutcome(0, decode_outcome(record)) for _, record in found]
                 at, limit = (found[-1][0] + 1 if found else at), _PAGE
                 if not found:
                     await asyncio.sleep(_POLL)
@@ -120,20 +120,20 @@ class DataFolder:
 
     async def command_ends(self) -> Sequence[int]:
         """Return the offset that the next command will get."""
-        with closing(existing(self._settings).connection()) as database:
+        with closing(require_folder(self._settings).connection()) as database:
             return [next_offset(database, "commands")]
 
     async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
         """Return what log, commands and files have of an erasure."""
         return await asyncio.to_thread(find_remains, self._settings, found, commands)
 
-    async def uncleaned(self) -> Sequence[NotPurged]:
+    async def find_unpurged(self) -> Sequence[NotPurged]:
         """Return whether the vector index's files may contain erased data."""
-        return [await remains.vectors(existing(self._settings).vectors)()]
+        return [await remains.vectors(require_folder(self._settings).vectors)()]
 
-    async def projected(self) -> tuple[str, Sequence[PartitionProgress]]:
+    async def read_view_status(self) -> tuple[str, Sequence[PartitionProgress]]:
         """Return how far the views are behind the log. A folder has only one version of them."""
-        folder = existing(self._settings)
+        folder = require_folder(self._settings)
         views, log = await open_views(folder), folder.log()
         try:
             return "1", await progress(log, views, 1)
@@ -144,7 +144,7 @@ class DataFolder:
     async def rebuild_views(self, bar: Bar, jobs: int, *, accept: bool) -> int:
         """Fill the views again in place. No server may run."""
         del jobs, accept
-        folder = existing(self._settings)
+        folder = require_folder(self._settings)
         with SequencingLock(folder):
             views = SqliteStore(folder.connection)
             try:

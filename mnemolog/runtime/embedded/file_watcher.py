@@ -26,7 +26,7 @@ class LockWatch:
     def __init__(self, lock: Path, woken: Callable[[], None]) -> None:
         """`lock` is the lock's file, which must exist."""
         self._woken = woken
-        self._events = _watched(lock)
+        self._events = _watch_file(lock)
         self._end, self._ending = os.pipe() if self.works else (-1, -1)
         self._thread = threading.Thread(target=self._run, name="mnemolog-knocking")
 
@@ -59,7 +59,7 @@ class LockWatch:
             self._woken()
 
 
-def _watched(path: Path) -> int | None:
+def _watch_file(path: Path) -> int | None:
     """Return a descriptor that becomes readable when a file is closed after writing; None if that is not supported."""
     if sys.platform != "linux":
         return None

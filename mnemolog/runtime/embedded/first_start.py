@@ -26,7 +26,7 @@ from mnemolog.files import FileLock
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.tenants import DEFAULT, LOCAL
-from mnemolog.runtime.operator import accepted, envelope_of
+from mnemolog.runtime.operator import envelope_of, require_accepted
 from mnemolog.runtime.settings.settings import Settings
 
 _ADDRESS = "server.url"
@@ -41,7 +41,7 @@ _PROGRAM = (
 # ---- a first credential ----------------------------------------------------------------------------------------------
 
 
-def wanted(settings: Settings, folder: Folder) -> bool:
+def needs_first_token(settings: Settings, folder: Folder) -> bool:
     """Return whether to create a first token: the log is empty, and there is no other way to log in."""
     if not _possible(settings):
         return False
@@ -60,7 +60,7 @@ def _possible(settings: Settings) -> bool:
     return settings.first_token and not settings.no_auth and not settings.oidc_issuer
 
 
-async def closed(settings: Settings, queries: StoreQueries, folder: Folder, tenant: str = LOCAL) -> bool:
+async def lacks_credentials(settings: Settings, queries: StoreQueries, folder: Folder, tenant: str = LOCAL) -> bool:
     """Return whether programs have written to the folder without a server, and no credential ever opened it."""
     if not _possible(settings) or await queries.all_tokens() or await queries.all_clients():
         return False
@@ -78,7 +78,7 @@ def first_token(commands: Commands, tenant: str = DEFAULT) -> str:
     secret = secrets.token_urlsafe(32)
     target = NewTokenTarget(token=_FIRST_NAME, token_sha256=hashlib.sha256(secret.encode()).hexdigest())
     command = CreateToken(target=target, parts=(NewToken(),))
-    accepted(asyncio.run(commands.submit(envelope_of(tenant, command))))
+    require_accepted(asyncio.run(commands.submit(envelope_of(tenant, command))))
     return secret
 
 

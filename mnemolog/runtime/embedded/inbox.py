@@ -27,7 +27,7 @@ Settled = tuple[asyncio.AbstractEventLoop, "asyncio.Future[Any]", object]
 """A future, its event loop, and its result. If that is Unavailable, it is raised there."""
 
 
-class Waiting(NamedTuple):
+class PendingCommand(NamedTuple):
     """A command, and the futures of those who wait for its offset and its outcome."""
 
     record: CommandRecord
@@ -36,7 +36,7 @@ class Waiting(NamedTuple):
     outcome: asyncio.Future[Outcome]
 
 
-def tell(several: Iterable[Waiting], what: str) -> None:
+def tell(several: Iterable[PendingCommand], what: str) -> None:
     """Raise Unavailable with this text for all these callers."""
     futures = ((one.loop, future) for one in several for future in (one.appended, one.outcome) if future is not None)
     settle((loop, future, Unavailable(what)) for loop, future in futures)
@@ -50,10 +50,10 @@ def settle(several: Iterable[Settled]) -> None:
     for loop, its in by_loop.items():
         # If the loop has ended, nobody waits there.
         with suppress(RuntimeError):
-            loop.call_soon_threadsafe(_settled, its)
+            loop.call_soon_threadsafe(_resolve_futures, its)
 
 
-def _settled(several: Iterable[Settled]) -> None:
+def _resolve_futures(several: Iterable[Settled]) -> None:
     for _, future, result in several:
         if future.done():
             continue
@@ -68,9 +68,9 @@ class Callers:
 
     def __init__(self) -> None:
         """Nobody waits yet."""
-        self._waiting: dict[str, deque[Waiting]] = {}
+        self._waiting: dict[str, deque[PendingCommand]] = {}
 
-    def add(self, several: Iterable[Waiting]) -> None:
+    def add(self, several: Iterable[PendingCommand]) -> None:
         """Add callers."""
         for one in several:
             self._waiting.setdefault(one.record.headers["ce_id"], deque()).append(one)
@@ -110,16 +110,16 @@ class Inbox:
 
     def __init__(self) -> None:
         """Start empty."""
-        self._commands: queue.SimpleQueue[Waiting | None] = queue.SimpleQueue()
-        self._proposals: deque[Waiting] = deque()
+        self._commands: queue.SimpleQueue[PendingCommand | None] = queue.SimpleQueue()
+        self._proposals: deque[PendingCommand] = deque()
         self._together = 0
         self._written = 0.0
 
-    def put(self, command: Waiting) -> None:
+    def put(self, command: PendingCommand) -> None:
         """Add a user's command."""
         self._commands.put(command)
 
-    def propose(self, proposals: Sequence[Waiting]) -> None:
+    def propose(self, proposals: Sequence[PendingCommand]) -> None:
         """Add a worker's proposals."""
         self._proposals.extend(proposals)
         self.wake()
@@ -133,9 +133,9 @@ class Inbox:
         """Whether a user's command was taken recently."""
         return time.monotonic() - self._written < _WRITING
 
-    def take(self, seconds: float) -> list[Waiting]:
+    def take(self, seconds: float) -> list[PendingCommand]:
         """Wait up to `seconds` for a command, then return all that are there, and some proposals."""
-        taken: list[Waiting] = []
+        taken: list[PendingCommand] = []
         with suppress(queue.Empty):
             if not self._proposals:
                 _add(taken, self._commands.get(timeout=seconds))
@@ -154,13 +154,13 @@ class Inbox:
             known = there
             time.sleep(_PAUSE)
 
-    def given_up(self) -> Iterator[Waiting]:
+    def given_up(self) -> Iterator[PendingCommand]:
         """Take out all proposals, while other threads may add more."""
         while self._proposals:
             yield self._proposals.popleft()
 
 
-def _add(taken: list[Waiting], one: Waiting | None) -> None:
+def _add(taken: list[PendingCommand], one: PendingCommand | None) -> None:
     """Add a command; None only wakes the thread."""
     if one is not None:
         taken.append(one)

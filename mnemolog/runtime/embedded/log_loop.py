@@ -35,22 +35,22 @@ from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.file_watcher import LockWatch
-from mnemolog.runtime.embedded.inbox import BESIDE, Callers, Inbox, Waiting, settle, tell
+from mnemolog.runtime.embedded.inbox import BESIDE, Callers, Inbox, PendingCommand, settle, tell
 from mnemolog.runtime.embedded.rewriting import NightlyRewrite
 from mnemolog.runtime.embedded.scrubbing import LONG, announce_wait, scrub_database
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.full_disk import DISK_ERRORS, left_to_the_next_start
-from mnemolog.runtime.process.threads import ended
+from mnemolog.runtime.process.threads import join_thread
 from mnemolog.runtime.process.watermark import Watermark
 from mnemolog.runtime.retention.remains import NotPurged
-from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageErasing
+from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser
 from mnemolog.service.read_counter import Recorder
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.log.sqlite_checkpoint import CheckpointThread
 from mnemolog.workers.retention.eraser import FACTS, proposals
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 _log = logging.getLogger(__name__)
@@ -70,7 +70,7 @@ _STOPPED = "the server has stopped on an error of its log"
 _UNWRITABLE = "the data folder cannot be written"
 
 
-class Embedded:
+class LogLoop:
     """The log, workers and views of one data folder. `submit` is part of the port `Commands`."""
 
     def __init__(  # noqa: PLR0913 -- a server's own settings, and who is told
@@ -102,21 +102,21 @@ class Embedded:
         self.failed: BaseException | None = None
         self.on_failure: Callable[[], None] = lambda: None
         state = folder.connection()
-        self._sequencing = Sequencing(
+        self._sequencing = SequencerLoop(
             self.log,
             lambda: SqliteSnapshot(state, rules),
             rules,
-            committed=partial(watch.committed, self.sequencing),
-            replayed=partial(watch.replayed, self.sequencing),
+            committed=partial(watch.record_commit, self.sequencing),
+            replayed=partial(watch.record_replay, self.sequencing),
         )
         self._state_connection = state
         self._folding = CheckpointThread(folder.connection, folder.database)
-        self.store.on_attached = self._folding.committed
-        applied = partial(watch.applied, "projector", self.projecting)
+        self.store.on_attached = self._folding.record_commit
+        applied = partial(watch.record_batch, "projector", self.projecting)
         self._projector = Projector(self.log, self.store, applied=applied)
         self._usage = folder.usage()
         forget = (lambda _: None) if recorder is None else recorder.forget
-        self._usage_erasing = UsageErasing(self.log, self._usage, FollowedOffsets(folder.usage_places), forget=forget)
+        self._usage_erasing = UsageEraser(self.log, self._usage, FollowedOffsets(folder.usage_places), forget=forget)
         self._write_wait = write_wait
         self._encode = encode
         self._command_days = command_days
@@ -148,7 +148,7 @@ class Embedded:
         """Finish the round, save the state, and checkpoint the write-ahead log."""
         self._stopping.set()
         self._inbox.wake()
-        ended(self._thread, "the log to be closed")
+        join_thread(self._thread, "the log to be closed")
 
     def finish_erasures(self) -> int:
         """Block until the eraser is done and the database has no trace of what it took. Raises Unavailable.
@@ -218,13 +218,13 @@ class Embedded:
                 if not one.outcome.cancel() and not one.outcome.cancelled():
                     one.outcome.exception()  # marks it as retrieved, or asyncio logs a warning
 
-    def _put(self, envelope: Envelope, *, placed: bool) -> Waiting:
+    def _put(self, envelope: Envelope, *, placed: bool) -> PendingCommand:
         """Pass a command to the loop's thread. Raises Unavailable if it is stopping."""
         waiting = self._accept(envelope, placed=placed)
         self._inbox.put(waiting)
         return waiting
 
-    def _accept(self, envelope: Envelope, *, placed: bool) -> Waiting:
+    def _accept(self, envelope: Envelope, *, placed: bool) -> PendingCommand:
         if self.failed is not None or self._stopping.is_set():
             message = "the server is stopping; send the command again"
             raise Unavailable(message)
@@ -233,7 +233,7 @@ class Embedded:
             raise WriteRefused(message)
         loop = asyncio.get_running_loop()
         appended = loop.create_future() if placed else None
-        return Waiting(self._encode(envelope), loop, appended, loop.create_future())
+        return PendingCommand(self._encode(envelope), loop, appended, loop.create_future())
 
     async def not_scrubbed(self) -> NotPurged:
         """Return whether SQLite's write-ahead log may contain erased data, and since when."""
@@ -270,7 +270,7 @@ class Embedded:
                 tell(arrived, _STOPPED)
                 raise damage
             try:
-                resting = not arrived and self._rests()
+                resting = not arrived and self._is_idle()
                 if not resting:
                     await self._round(arrived)
                 if self._finishing and not self._sequencing.state.erasing:
@@ -278,7 +278,7 @@ class Embedded:
                 if not arrived:
                     self._folder.require_in_place()
             except DISK_ERRORS as error:
-                await self._suffer(error, arrived)
+                await self._handle_disk_error(error, arrived)
         self._folder.require_in_place()
         await self._close()
 
@@ -289,7 +289,7 @@ class Embedded:
         await self._drain()
         self._sequencing.save()
 
-    def _rests(self) -> bool:
+    def _is_idle(self) -> bool:
         """Return whether a round would have nothing to do: the file is unchanged, and no work is left.
 
         Commands of other processes change the file. So does the last round itself, which one more round then checks.
@@ -298,10 +298,10 @@ class Embedded:
         before, self._seen = self._seen, version
         if version != before or self._expiring or self._to_scrub is not None or self._sequencing.state.unsaved:
             return False
-        self._stand()
+        self._report_progress()
         return time.monotonic() - self._kept_house <= _HOUSEKEEPING
 
-    async def _round(self, arrived: Sequence[Waiting]) -> None:
+    async def _round(self, arrived: Sequence[PendingCommand]) -> None:
         offsets = await self.log.append(0, [waiting.record for waiting in arrived]) if arrived else []
         self._callers.add(arrived)
         if any(waiting.appended for waiting in arrived):
@@ -333,26 +333,26 @@ class Embedded:
             await self._project(self._sequencing.state.offset, quietly=not any(map(_of_memory, transaction.facts)))
             self._callers.answer(transaction.outcomes)
             rows = len(transaction.facts) + len(transaction.outcomes)
-            self._folding.committed(rows, len(transaction.tombstones))
+            self._folding.record_commit(rows, len(transaction.tombstones))
             if transaction.tombstones or transaction.forget:
                 self._to_scrub = self._to_scrub or now()
         if until is None and await self._project(None):
             done = True
-        self._stand()
+        self._report_progress()
         facts = ERASE_LIMIT if self._finishing else BESIDE if self._inbox.users_write else FACTS
         proposed = proposals(self._sequencing.state, secrets.token_bytes, self._encode, facts)
         if proposed:
             await self.log.append(0, proposed)
         return done
 
-    def _stand(self) -> None:
+    def _report_progress(self) -> None:
         """Report that everything has been decided and projected."""
         state = self._sequencing.state
         self.sequencing.works(state.position.offset)
         self.sequencing.erasing = len(state.erasing)
         self.projecting.works(self._projector.checkpoint.offset)
-        self.sequencing.took()
-        self.projecting.took()
+        self.sequencing.report_caught_up()
+        self.projecting.report_caught_up()
 
     async def _project(self, until: int | None, *, quietly: bool = False) -> int:
         """Apply facts up to an offset, or all; return their number.
@@ -366,10 +366,10 @@ class Embedded:
                 break
             read += count
             if until is None:
-                self._folding.committed(count)
+                self._folding.record_commit(count)
         if not quietly:
             self.projected.advance(self._projector.checkpoint.offset)
-        self._usage_erasing.reached(self._projector.checkpoint.offset)
+        self._usage_erasing.advance_to(self._projector.checkpoint.offset)
         return read
 
     async def _keep_up(self) -> None:
@@ -397,7 +397,7 @@ class Embedded:
             except DISK_ERRORS as error:  # no room for a copy of the file, say: writes can go on
                 finished.set_exception(error)
 
-    async def _suffer(self, error: Exception, arrived: Sequence[Waiting]) -> None:
+    async def _handle_disk_error(self, error: Exception, arrived: Sequence[PendingCommand]) -> None:
         """Tell all callers what is wrong with the disk, then start again from the facts."""
         _log.error("the data folder cannot be written: %s", error)
         what = f"the data folder cannot be written ({error}); the command may not have been kept, send it again"

@@ -30,7 +30,7 @@ from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.views import keys
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import Folder, SequencingLock, existing
+from mnemolog.runtime.data_folder import Folder, SequencingLock, require_folder
 from mnemolog.runtime.embedded.scrubbing import (
     LONG,
     announce_wait,
@@ -41,15 +41,15 @@ from mnemolog.runtime.embedded.scrubbing import (
     scrub_vectors,
 )
 from mnemolog.runtime.embedded.views import open_views
-from mnemolog.runtime.operator import accepted, envelope_of
+from mnemolog.runtime.operator import envelope_of, require_accepted
 from mnemolog.runtime.retention.people import PeopleUpkeep
-from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageErasing
+from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.sharing.guest import Guest
 from mnemolog.runtime.sharing.protocol import FINISH_ERASURES, Call, HolderGone
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.retention.eraser import proposals
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 _WAIT = 10.0
@@ -62,7 +62,7 @@ class LocalOperator:
 
     def __init__(self, settings: Settings, *, new: bool = False) -> None:
         """With `new`, the folder may be created. Raises Unavailable."""
-        self._folder = Folder(settings.data) if new else existing(settings)
+        self._folder = Folder(settings.data) if new else require_folder(settings)
         self._rules = settings.rules()
         self._erased = False
         self._encode = Signatory(settings).encode
@@ -89,7 +89,7 @@ class LocalOperator:
     async def submit(self, tenant: str, command: Command) -> Accepted:
         """Send a tenant's command and return its acceptance. Raises CommandRejected, Unavailable."""
         (outcome,) = await self.propose([envelope_of(tenant, command)])
-        return accepted(outcome)
+        return require_accepted(outcome)
 
     async def propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         """Send commands and return their outcomes in order, once reads show them. Raises Unavailable."""
@@ -97,7 +97,9 @@ class LocalOperator:
         lock = SequencingLock(self._folder)
         try:
             records = [self._encode(envelope) for envelope in envelopes]
-            return await _sequenced(lock, self._folder, self._log, self.store, records, self._rules, self._encode)
+            return await _sequence_commands(
+                lock, self._folder, self._log, self.store, records, self._rules, self._encode
+            )
         finally:
             lock.release()
 
@@ -116,7 +118,9 @@ class LocalOperator:
             records = [self._encode(envelope) for envelope in envelopes]
             await self._log.append(0, records)
             await decide_all(self._folder, self._log, self.store, self._rules, self._encode)
-            return [outcome for record in records if (outcome := await _shown(self._log, self.store, record))]
+            return [
+                outcome for record in records if (outcome := await _find_visible_outcome(self._log, self.store, record))
+            ]
 
         try:
             await decide([])
@@ -157,7 +161,7 @@ async def finish_erasures(settings: Settings) -> None:
         pass
 
 
-async def _sequenced(
+async def _sequence_commands(
     lock: SequencingLock,
     folder: Folder,
     log: SqliteLog,
@@ -170,7 +174,7 @@ async def _sequenced(
     await log.append(0, records)
     deadline = time.monotonic() + _WAIT
     while True:
-        outcomes = [o for record in records if (o := await _shown(log, store, record)) is not None]
+        outcomes = [o for record in records if (o := await _find_visible_outcome(log, store, record)) is not None]
         if len(outcomes) == len(records):
             return outcomes
         if lock.acquire():
@@ -184,7 +188,7 @@ async def _sequenced(
     raise Unavailable(message)
 
 
-async def _shown(log: SqliteLog, store: SqliteStore, record: CommandRecord) -> Outcome | None:
+async def _find_visible_outcome(log: SqliteLog, store: SqliteStore, record: CommandRecord) -> Outcome | None:
     """Return a command's outcome once the views show its effects, otherwise None."""
     found = await log.outcome(0, record.headers["ce_id"])
     if found is None:
@@ -202,9 +206,9 @@ async def decide_all(folder: Folder, log: SqliteLog, store: SqliteStore, rules: 
     """
     connection, usage = folder.connection(), folder.usage()
     try:
-        sequencing = Sequencing(log, lambda: SqliteSnapshot(connection, rules), rules)
+        sequencing = SequencerLoop(log, lambda: SqliteSnapshot(connection, rules), rules)
         await sequencing.start()
-        erasing = UsageErasing(log, usage, FollowedOffsets(folder.usage_places), forget=lambda _: None)
+        erasing = UsageEraser(log, usage, FollowedOffsets(folder.usage_places), forget=lambda _: None)
         await erasing.step()
         announce_at = time.monotonic() + LONG
         while True:

@@ -21,20 +21,20 @@ from mnemolog.runtime.bootstrap import Backend, build_services
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.deployment import DataFolder
-from mnemolog.runtime.embedded.log_loop import Embedded
+from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.embedded.scrubbing import is_quick, report_failure, scrub_vectors
 from mnemolog.runtime.embedded.self_check import SelfCheck
 from mnemolog.runtime.monitoring.instrumentation import Watch, WatchedSearch
 from mnemolog.runtime.monitoring.partitions import LocalRole, page
-from mnemolog.runtime.monitoring.tracing import tracing
+from mnemolog.runtime.monitoring.tracing import create_tracing
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.threads import HostedThread, run_blocking
 from mnemolog.runtime.retention.auditor_key import receipt_key
-from mnemolog.runtime.retention.loop import RetainingBeside, RetentionPorts
+from mnemolog.runtime.retention.loop import EmbeddedRetention, RetentionPorts
 from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.runtime.retention.remains import vectors
-from mnemolog.runtime.retention.usage_log import Flushing, recorder, show_usage
-from mnemolog.runtime.search.index_thread import Indexing, kept_in
+from mnemolog.runtime.retention.usage_log import UsageFlusher, recorder, show_usage
+from mnemolog.runtime.search.index_thread import IndexThread, kept_in
 from mnemolog.runtime.search.model import WaitingEmbedder
 from mnemolog.runtime.settings.nightly import Nightly
 from mnemolog.runtime.settings.settings import Settings
@@ -49,10 +49,10 @@ class Parts:
 
     def __init__(self, settings: Settings, folder: Folder, signatory: Signatory) -> None:
         """Open the folder. Raises Unavailable or Corrupt."""
-        self._watch = watch = Watch(tracing("embedded"))
+        self._watch = watch = Watch(create_tracing("embedded"))
         counted = recorder(settings, now, secrets.token_bytes)
         with folder.translate_errors():
-            self.core = core = Embedded(
+            self.core = core = LogLoop(
                 folder,
                 settings.rules(),
                 write_wait=settings.write_wait,
@@ -64,19 +64,21 @@ class Parts:
             )
 
         @asynccontextmanager
-        async def followed() -> AsyncIterator[tuple[Log, Store]]:
+        async def open_sources() -> AsyncIterator[tuple[Log, Store]]:
             log = folder.log()
             try:
                 yield log, core.store
             finally:
                 await log.close()
 
-        self.index = Indexing(followed, kept_in(folder, settings), projected=core.projected, watch=watch)
+        self.index = IndexThread(open_sources, kept_in(folder, settings), projected=core.projected, watch=watch)
         places = [vectors(folder.vectors), core.not_scrubbed]
         held = RetentionPorts(core.propose, core.store, folder.usage(), tidy=partial(drop_forgotten, folder.vectors))
-        self._beside = [HostedThread("mnemolog-retention", RetainingBeside(settings, held, now, watch.metrics, places))]
+        self._beside = [
+            HostedThread("mnemolog-retention", EmbeddedRetention(settings, held, now, watch.metrics, places))
+        ]
         if counted is not None:
-            self._beside.append(HostedThread("mnemolog-usage", Flushing(counted, DataFolder(settings).usage)))
+            self._beside.append(HostedThread("mnemolog-usage", UsageFlusher(counted, DataFolder(settings).usage)))
         checking = SelfCheck(folder.connection, core.store, folder.path / "last-whole", now)
         self._beside.append(HostedThread("mnemolog-self-check", checking))
         self._asked = WaitingEmbedder(self.index.loading, settings.search_wait)
@@ -85,7 +87,7 @@ class Parts:
             core.store,
             self.index.loading,
             self._asked,
-            self.index.indexed,
+            self.index.wait_indexed,
             wait=settings.search_wait,
             behind=self.index.behind,
         )
@@ -107,7 +109,7 @@ class Parts:
             recorder=counted,
         )
         self.services = build_services(self._backend)
-        self._all: tuple[Embedded | HostedThread, ...] = (core, *self._beside)
+        self._all: tuple[LogLoop | HostedThread, ...] = (core, *self._beside)
         self._stack = ExitStack()
         self._people = PeopleUpkeep(core.propose, core.store)
 
@@ -163,7 +165,7 @@ class Parts:
     @cached_property
     def app(self) -> ASGIApp:
         """The ASGI app. A program that opens a folder needs none, and so imports no web framework."""
-        from mnemolog.gateway.middleware import Watching
+        from mnemolog.gateway.middleware import MonitoringMiddleware
         from mnemolog.runtime.console.receipts import ErasureReceipts
         from mnemolog.runtime.http_app import build_app
 
@@ -186,7 +188,7 @@ class Parts:
             metrics=self._render_metrics,
             integrity=self._checking.integrity,
         )
-        return Watching(app, self._watch)
+        return MonitoringMiddleware(app, self._watch)
 
     async def _check_readiness(self) -> Mapping[str, str]:
         reasons = {"log": self.core.trouble} if self.core.trouble else {}

@@ -11,7 +11,7 @@ from mnemolog.domain.aggregates.person import ClosePerson
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.ids import SLOTS
 from mnemolog.domain.values.times import DAY
-from mnemolog.runtime.data_folder import existing
+from mnemolog.runtime.data_folder import require_folder
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.remains import Remainder
 from mnemolog.runtime.settings.nightly import Nightly
@@ -27,7 +27,7 @@ SELECT id, headers FROM commands WHERE key IN (SELECT CAST(value AS TEXT) FROM j
 
 def find_remains(settings: Settings, found: Footprint, commands: int | None) -> Sequence[Remainder]:
     """Return what log, commands and files have."""
-    folder = existing(settings)
+    folder = require_folder(settings)
     with closing(folder.connection()) as database:
         commands = _count_commands(database, found) if commands is None else commands
         files = int(read_mark(database, DATABASE) <= found.offset)

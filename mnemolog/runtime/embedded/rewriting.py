@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.settings.nightly import Done
+from mnemolog.runtime.settings.nightly import LastRunFile
 from mnemolog.workers.log.sqlite import SqliteLog
 
 _log = logging.getLogger(__name__)
@@ -23,7 +23,7 @@ class NightlyRewrite:
         self._log = log
         self._path = database
         self._night = night
-        self._done = Done(database.with_name("last-rewrite"))
+        self._done = LastRunFile(database.with_name("last-rewrite"))
 
     async def step(self) -> bool:
         """Rewrite the file if rows were erased and it is time for that; return whether it was done."""

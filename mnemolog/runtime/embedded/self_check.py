@@ -26,7 +26,7 @@ from mnemolog.projections.stores.sqlite_batch import checksum
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
 from mnemolog.projections.views.keys import stream_of
 from mnemolog.runtime.process.threads import until_stopped
-from mnemolog.runtime.settings.nightly import Done
+from mnemolog.runtime.settings.nightly import LastRunFile
 from mnemolog.workers.log.sqlite_packing import unpack_headers
 
 _log = logging.getLogger(__name__)
@@ -65,7 +65,7 @@ class SelfCheck:
         """`kept` is the file for the time of the last success; `share` and `between` determine the pauses."""
         self._connect = connect
         self._store = store
-        self._done = Done(kept)
+        self._done = LastRunFile(kept)
         self._clock = clock
         self._share = share
         self._between = between
@@ -144,7 +144,7 @@ Found = tuple[Mapping[str, str], Sequence[str]]
 async def _round(database: sqlite3.Connection) -> AsyncIterator[Found]:
     """Yield the results of each step."""
     views, name = SqliteDump(database), ""
-    while names := _following(database, name):
+    while names := _list_next_streams(database, name):
         name = names[-1]
         async for found in _streams(database, views, names):
             yield found
@@ -154,7 +154,7 @@ async def _round(database: sqlite3.Connection) -> AsyncIterator[Found]:
     ).fetchall():
         at = rows[-1][0]
         edited = {key: f"row {key} was edited" for _, key, text, said in rows if said != checksum(key, text or "")}
-        yield edited, [f"the facts of row {key} are gone" for _, key, *_ in rows if _gone(database, key)]
+        yield edited, [f"the facts of row {key} are gone" for _, key, *_ in rows if _is_orphan(database, key)]
     at = 0
     counted = '(SELECT count(*) FROM view_places p WHERE p."index" = i.id)'
     while sizes := database.execute(
@@ -166,7 +166,7 @@ async def _round(database: sqlite3.Connection) -> AsyncIterator[Found]:
         yield {index: f"{index} says it has {size} rows, not {there}" for index, size, there in wrong}, []
 
 
-def _following(database: sqlite3.Connection, name: str) -> list[str]:
+def _list_next_streams(database: sqlite3.Connection, name: str) -> list[str]:
     """Return the names of the next streams to check: several small ones, or a large one."""
     names: list[str] = []
     room = _STEP
@@ -186,7 +186,7 @@ def _following(database: sqlite3.Connection, name: str) -> list[str]:
     return names
 
 
-def _gone(database: sqlite3.Connection, key: str) -> bool:
+def _is_orphan(database: sqlite3.Connection, key: str) -> bool:
     """Return whether a row's stream has no facts. For messages, this is unknown: their rows do not name the stream."""
     name = stream_of(key)
     return name is not None and not database.execute("SELECT 1 FROM facts WHERE stream = ?", (name,)).fetchone()

@@ -10,10 +10,10 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.console.links import print_link
 from mnemolog.runtime.data_folder import Folder, check_clock
-from mnemolog.runtime.embedded.first_start import closed, found_at, wanted, welcome
+from mnemolog.runtime.embedded.first_start import found_at, lacks_credentials, needs_first_token, welcome
 from mnemolog.runtime.embedded.parts import Parts
 from mnemolog.runtime.embedded.tenants import DEFAULT, choose_tenant
-from mnemolog.runtime.http_server import announce, bound, for_pages, http_server, told_when_ready
+from mnemolog.runtime.http_server import announce, bind_socket, for_pages, http_server, told_when_ready
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.sharing.holder import Dispatcher, claim_for_server, create_event_loop
 
@@ -26,9 +26,9 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
     folder = Folder(settings.data)
     signatory = Signatory(settings)
     signatory.ready()
-    with folder.translate_damage(), claim_for_server(settings, folder), bound(settings) as listening:
+    with folder.translate_damage(), claim_for_server(settings, folder), bind_socket(settings) as listening:
         check_clock(folder)
-        first = wanted(settings, folder)
+        first = needs_first_token(settings, folder)
         parts = Parts(settings, folder, signatory)
         server = http_server(for_pages(parts.app, settings))
 
@@ -55,7 +55,7 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
 def _print_access(settings: Settings, folder: Folder, parts: Parts, url: str, *, first: bool) -> None:
     """Print a link to the console, and a token if nobody could come in otherwise."""
     queries, tenant = StoreQueries(parts.core.store), choose_tenant(folder, DEFAULT)
-    needs_token = first or asyncio.run(closed(settings, queries, folder, tenant))
+    needs_token = first or asyncio.run(lacks_credentials(settings, queries, folder, tenant))
     if needs_token:
         welcome(parts.core, url, tenant)
     # Others may read a log, so it gets a link only together with the first token.

@@ -10,7 +10,7 @@ from mnemolog.domain.values.topics import FACTS
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import NoIndex
 from mnemolog.runtime.distributed.clients import cluster
-from mnemolog.runtime.distributed.connection import Connected
+from mnemolog.runtime.distributed.connection import Connections
 from mnemolog.runtime.extraction.loop import ExtractionLoop, build_learner
 from mnemolog.runtime.process.threads import until_stopped
 from mnemolog.runtime.settings.settings import Settings
@@ -22,8 +22,8 @@ class ExtractionRole:
     """A host calls `run`, and `stop` to end it."""
 
     def __init__(self, settings: Settings) -> None:
-        self._settings, self._held = settings, Connected(settings)
-        self._assignment = Assignment(cluster(settings).following(), FACTS, "extraction", _hold_partition)
+        self._settings, self._held = settings, Connections(settings)
+        self._assignment = Assignment(cluster(settings).for_followers(), FACTS, "extraction", _hold_partition)
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
@@ -46,10 +46,10 @@ class ExtractionRole:
         settings, store, partitions = self._settings, self._held.store, self._held.partitions
         vectors = indexed = cast("Any", NoIndex())
         if by_meaning := bool(settings.qdrant and settings.learn_after):
-            from mnemolog.runtime.distributed.qdrant import searching
+            from mnemolog.runtime.distributed.qdrant import open_remote_search
 
-            index = await stack.enter_async_context(searching(settings))
-            vectors, indexed = index.loading, index.indexed
+            index = await stack.enter_async_context(open_remote_search(settings))
+            vectors, indexed = index.loading, index.wait_indexed
         search = ScopedSearch(store, vectors, vectors, indexed, wait=settings.search_wait, partitions=partitions)
         propose = propose_each(self._held.commands.submit)
         learner = build_learner(settings, propose, store, partitions, search, "both" if by_meaning else "words")

@@ -24,7 +24,7 @@ from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.records import CommandRecord, FactRecord, Transaction
 from mnemolog.domain.values.times import from_text
 from mnemolog.runtime.monitoring.logs import within
-from mnemolog.runtime.monitoring.metrics import Metrics, decided, result_of
+from mnemolog.runtime.monitoring.metrics import Metrics, list_decisions, result_of
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.monitoring.tracing import Off, Open, Tracing
 
@@ -42,16 +42,16 @@ class Watch:
 
     # ---- the hooks of the workers ------------------------------------------------------------------------------------
 
-    def committed(
+    def record_commit(
         self, condition: PartitionHealth, taken: Sequence[CommandRecord], transaction: Transaction, seconds: float
     ) -> None:
         """Record a decided batch."""
-        self.metrics.committed(taken, transaction, seconds)
+        self.metrics.record_commit(taken, transaction, seconds)
         if not taken:
             return
-        condition.took(taken[-1].time)
+        condition.report_caught_up(taken[-1].time)
         traced = [record for record in taken if record.headers.get("ce_id")]
-        for record, (kind, outcome) in zip(traced, decided(taken, transaction), strict=True):
+        for record, (kind, outcome) in zip(traced, list_decisions(taken, transaction), strict=True):
             if trace := trace_of(record.headers.get("traceparent", "")):
                 attributes: dict[str, str | int | float] = {
                     "messaging.destination.partition.id": str(condition.partition),
@@ -61,17 +61,19 @@ class Watch:
                 }
                 self.tracing.record(f"decide {kind}", trace, seconds, attributes)
 
-    def replayed(self, condition: PartitionHealth, offset: int, end: int) -> None:
+    def record_replay(self, condition: PartitionHealth, offset: int, end: int) -> None:
         """Record the progress of a replay."""
         self.metrics.replayed.labels(str(condition.partition)).set(offset)
         self.metrics.replay_end.labels(str(condition.partition)).set(end)
 
-    def applied(self, role: str, condition: PartitionHealth, records: Sequence[FactRecord], seconds: float) -> None:
+    def record_batch(
+        self, role: str, condition: PartitionHealth, records: Sequence[FactRecord], seconds: float
+    ) -> None:
         """Record that a role has applied a batch of facts."""
         self.metrics.batches.labels(role).observe(seconds)
         newest = next((r.headers["ce_time"] for r in reversed(records) if "ce_time" in r.headers), None)
         if newest is not None:
-            condition.took(from_text(newest))
+            condition.report_caught_up(from_text(newest))
         for record in records:
             if trace := trace_of(record.headers.get("traceparent", "")):
                 attributes: dict[str, str | int | float] = {
@@ -83,7 +85,7 @@ class Watch:
 
     # ---- the HTTP interface ------------------------------------------------------------------------------------------
 
-    def begun(self, trace: str, *, traced: bool) -> MeasuredRequest:
+    def start_request(self, trace: str, *, traced: bool) -> MeasuredRequest:
         """Record the start of a request."""
         self.metrics.under_way.inc()
         span = self.tracing.begin(trace_of(trace)) if traced else None
@@ -103,11 +105,11 @@ class MeasuredRequest:
         self._logging: AbstractContextManager[None] = within(trace=trace) if trace else nullcontext()
         self._logging.__enter__()
 
-    def answered(self, method: str, route: str, status: int, command: str) -> None:
+    def record_response(self, method: str, route: str, status: int, command: str) -> None:
         """Record the response."""
         seconds = time.perf_counter() - self._begun
         self._metrics.under_way.dec()
-        self._metrics.answered(method, route, status, seconds)
+        self._metrics.record_response(method, route, status, seconds)
         level = logging.WARNING if status >= _SERVER_ERROR else logging.DEBUG
         if _requests.isEnabledFor(level):
             ids = {"method": method, "route": route, "status": status, "ms": round(seconds * 1_000, 3)}
@@ -135,12 +137,12 @@ class WatchedSearch:
 
     async def search(self, scope: Scope, query: str, threshold: float, top: int) -> Sequence[FoundMemory]:
         """Search, and measure the time."""
-        with self._timed():
+        with self._time_search():
             return await self._search.search(scope, query, threshold, top)
 
     async def find(self, scope: Scope, question: SearchQuestion) -> SearchAnswer:
         """Answer a question, and measure the time."""
-        with self._timed():
+        with self._time_search():
             return await self._search.find(scope, question)
 
     async def find_past(self, scope: Scope, question: SearchQuestion, past: Past) -> SearchAnswer:
@@ -149,12 +151,12 @@ class WatchedSearch:
 
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
         """Search messages, and measure the time."""
-        with self._timed():
+        with self._time_search():
             return await self._search.find_messages(scope, question)
 
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
         """Search memories and messages, and measure the time."""
-        with self._timed():
+        with self._time_search():
             return await self._search.find_both(scope, question)
 
     def behind(self) -> str:
@@ -162,7 +164,7 @@ class WatchedSearch:
         return self._search.behind()
 
     @contextmanager
-    def _timed(self) -> Iterator[None]:
+    def _time_search(self) -> Iterator[None]:
         begun, result = time.perf_counter(), "refused"
         try:
             yield

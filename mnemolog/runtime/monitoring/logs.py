@@ -39,7 +39,7 @@ def configure(level: str, form: str) -> None:
         handler.setFormatter(formatter)
         if level != "debug":
             handler.addFilter(_worth_telling)
-            handler.addFilter(_Repeated())
+            handler.addFilter(_RepeatFilter())
             if form == "text" and sys.stderr.isatty():
                 handler.addFilter(_not_printed)
 
@@ -52,7 +52,7 @@ def _worth_telling(record: logging.LogRecord) -> bool:
     return not record.name.startswith("kafka.") or record.levelno >= logging.CRITICAL
 
 
-class _Repeated(logging.Filter):
+class _RepeatFilter(logging.Filter):
     """Leave out warnings that were written a moment ago: aiokafka logs hundreds a second while Kafka is away.
 
     Lines about requests and lines with a traceback are always written.
@@ -99,7 +99,7 @@ class Text(logging.Formatter):
 
     def formatException(self, ei: _Raised) -> str:  # noqa: N802 -- logging's name
         """Return the traceback and type of an error."""
-        kind, places, text = _shown(ei[1])
+        kind, places, text = _format_error(ei[1])
         return "\n".join([*places, f"{kind}: {text}" if text else kind])
 
 
@@ -118,12 +118,12 @@ class JsonFormatter(logging.Formatter):
             line["trace_id"] = trace
         line |= getattr(record, "ids", {})
         if record.exc_info and record.exc_info[1] is not None:
-            kind, places, text = _shown(record.exc_info[1])
+            kind, places, text = _format_error(record.exc_info[1])
             line["error"] = {"type": kind, "places": places} | ({"text": text} if text else {})
         return json.dumps(line, ensure_ascii=False, default=str)
 
 
-def _shown(error: BaseException | None) -> tuple[str, list[str], str]:
+def _format_error(error: BaseException | None) -> tuple[str, list[str], str]:
     """Return an error's type, its places, and its message if that may be shown."""
     if error is None:
         return "", [], ""

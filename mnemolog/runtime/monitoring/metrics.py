@@ -138,7 +138,7 @@ class Metrics:
             registry=registry,
         )
 
-    def answered(self, method: str, route: str, status: int, seconds: float) -> None:
+    def record_response(self, method: str, route: str, status: int, seconds: float) -> None:
         """Count an HTTP request."""
         counter, latency = self._of_route(method, route, status)
         counter.inc()
@@ -152,13 +152,13 @@ class Metrics:
             self._routes[method, route, status] = known
         return known
 
-    def committed(self, taken: Sequence[CommandRecord], transaction: Transaction, seconds: float) -> None:
+    def record_commit(self, taken: Sequence[CommandRecord], transaction: Transaction, seconds: float) -> None:
         """Count the results of a batch."""
         self.transactions.observe(seconds)
         self.facts.inc(len(transaction.facts))
         self.dead_letters.inc(len(transaction.dead_letters))
         tally, reasons = Tally[tuple[str, str]](), Tally[tuple[str, str]]()
-        for kind, outcome in decided(taken, transaction):
+        for kind, outcome in list_decisions(taken, transaction):
             result = result_of(outcome)
             tally[kind, result] += 1
             if result == "rejected":
@@ -169,7 +169,7 @@ class Metrics:
             self.rejections.labels(kind, reason).inc(count)
 
 
-def decided(taken: Sequence[CommandRecord], transaction: Transaction) -> Sequence[tuple[str, OutcomeRecord]]:
+def list_decisions(taken: Sequence[CommandRecord], transaction: Transaction) -> Sequence[tuple[str, OutcomeRecord]]:
     """Return type and outcome of a batch's commands, in order. Records without an id have no outcome."""
     named = [kind_of(record) for record in taken if record.headers.get("ce_id")]
     return list(zip(named, transaction.outcomes, strict=True))

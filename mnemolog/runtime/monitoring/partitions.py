@@ -53,7 +53,7 @@ class PartitionHealth:
         self.at = at
         self.waits("")
 
-    def took(self, newest: int | None = None) -> None:
+    def report_caught_up(self, newest: int | None = None) -> None:
         """Report that nothing more is there now, or the time (µs) of the newest handled record."""
         self._as_of = time.time() if newest is None else newest / SECOND
 
@@ -122,7 +122,7 @@ class LocalRole:
         return max(0, await self._end(condition.partition) - condition.at)
 
 
-class Standing:
+class PartitionMetrics:
     """The metrics about partitions, made anew for each request."""
 
     def __init__(self) -> None:
@@ -164,7 +164,7 @@ class Standing:
 
 async def page(metrics: Metrics, roles: Sequence[MonitoredRole]) -> bytes:
     """Return all metrics of a process in Prometheus' text format."""
-    standing = Standing()
+    standing = PartitionMetrics()
     await standing.look(roles)
     erasing = sum(condition.erasing for role in roles for condition in role.conditions())
     metrics.not_gone.labels("erasing").set(erasing)

@@ -131,7 +131,7 @@ class _Span:
         self._span.end()
 
 
-def tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tracing:
+def create_tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tracing:
     """Return the tracing that the standard variables ask for. Raises BadConfiguration if it is not available."""
     wanted = environment.get("OTEL_TRACES_EXPORTER", "").strip().lower()
     if environment.get("OTEL_SDK_DISABLED", "").strip().lower() == "true" or wanted == "none":
@@ -145,7 +145,7 @@ def tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tracing:
 
         exporter = _exporter(wanted or "otlp", environment)
     except ImportError as error:
-        message = f"the OTEL_* variables ask for traces, which need the extra `tracing`: {error}"
+        message = f"the OTEL_* variables ask for traces, which need the extra `create_tracing`: {error}"
         raise BadConfiguration(message) from error
     service = {} if environment.get("OTEL_SERVICE_NAME") else {SERVICE_NAME: f"{_NAME}-{role}"}
     provider = TracerProvider(resource=Resource.create(service), shutdown_on_exit=False)

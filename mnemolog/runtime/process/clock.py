@@ -26,7 +26,7 @@ _RUNS_ON: Any = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC",
 """A clock that cannot be set, and that includes the time while the machine is suspended."""
 
 
-def _running() -> int:
+def _read_uptime() -> int:
     if _RUNS_ON is None:  # Windows, where the usual one is such a clock
         return time.monotonic_ns() // 1_000
     return time.clock_gettime_ns(_RUNS_ON) // 1_000
@@ -37,12 +37,12 @@ class SteadyClock:
 
     def __init__(self) -> None:
         """Accept the clock as it is now."""
-        self._seen = time.time_ns() // 1_000, _running()
+        self._seen = time.time_ns() // 1_000, _read_uptime()
         self._told = 0
 
     def now(self) -> int:
         """Return the time in µs since 1970."""
-        shown, running = time.time_ns() // 1_000, _running()
+        shown, running = time.time_ns() // 1_000, _read_uptime()
         before, then = self._seen
         expected = before + running - then
         if abs(shown - expected) < FAR:
@@ -67,7 +67,7 @@ def now() -> int:
     return _clock.now()
 
 
-def compared(now: int, last: int) -> str:
+def check_clock_against_log(now: int, last: int) -> str:
     """Return a warning if the clock does not match the last time in a log (µs); otherwise an empty text."""
     if last - now >= FAR:
         return (

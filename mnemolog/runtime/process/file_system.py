@@ -30,7 +30,7 @@ _NETWORKED = frozenset(
 )
 
 
-def networked(path: Path, mounts: Path = _MOUNTS) -> str:
+def detect_network_type(path: Path, mounts: Path = _MOUNTS) -> str:
     """Return the type of the network file system that a path is on; empty if it is local or unknown."""
     device = path.stat().st_dev
     if not hasattr(os, "major"):

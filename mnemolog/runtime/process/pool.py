@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class _Telling:
+class _ProgressSender:
     """Reports the progress of a process."""
 
     said: Any
@@ -46,16 +46,16 @@ class Processes:
 
     async def run(self, work: Callable[..., T], each: Iterable[tuple[Any, ...]]) -> AsyncIterator[T]:
         """Call a function with each of these arguments, and one for its progress; yield results as they come."""
-        going = {self.pool.submit(work, *arguments, _Telling(self.said)) for arguments in each}
+        going = {self.pool.submit(work, *arguments, _ProgressSender(self.said)) for arguments in each}
         while going:
             await asyncio.sleep(_POLL)
             ready = {future for future in going if future.done()}
-            self._hear()
+            self._relay_progress()
             for future in ready:
                 yield future.result()
             going -= ready
 
-    def _hear(self) -> None:
+    def _relay_progress(self) -> None:
         try:
             while True:
                 self.told(*self.said.get_nowait())

@@ -44,14 +44,14 @@ class ServerProcess:
             env={**(os.environ if environment is None else environment), "MNEMOLOG_FIRST_TOKEN": "false"},
         )
         try:
-            self.url = self._announced()
+            self.url = self._read_url()
         except BaseException:  # the caller has nothing to stop it with
             self.stop()
             if self._process.stdout:
                 self._process.stdout.close()
             raise
 
-    def _announced(self) -> str:
+    def _read_url(self) -> str:
         lines = self._process.stdout
         first = lines.readline() if lines else ""
         if " serves " not in first:

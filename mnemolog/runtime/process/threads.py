@@ -24,7 +24,7 @@ _MOMENT = 1.0
 _LOADING = 10.0
 
 
-class Unwaited(threading.Thread):
+class DetachedThread(threading.Thread):
     """A thread for which its process does not wait at the end."""
 
     def __init__(self, work: Callable[[], None], name: str) -> None:
@@ -32,7 +32,7 @@ class Unwaited(threading.Thread):
         super().__init__(target=work, name=name, daemon=True)
 
 
-def ended(thread: threading.Thread, what: str) -> None:
+def join_thread(thread: threading.Thread, what: str) -> None:
     """Wait for a thread that has been told to end. Log it if that takes more than a moment."""
     if thread.is_alive():
         thread.join(_MOMENT)
@@ -56,15 +56,15 @@ def run_blocking(work: Coroutine[Any, Any, None]) -> None:
 
 
 def finish_loading() -> None:
-    """Wait some seconds for `Unwaited` threads. For programs that are not ours to end directly, as `leave` does."""
+    """Wait some seconds for detached threads. For programs that are not ours to end directly, as `leave` does."""
     for thread in threading.enumerate():
-        if isinstance(thread, Unwaited):
+        if isinstance(thread, DetachedThread):
             thread.join(_LOADING)
 
 
 def leave(code: int) -> int:
-    """Return the exit code. If an `Unwaited` thread still runs, end the process with this code at once."""
-    if any(isinstance(thread, Unwaited) for thread in threading.enumerate()):
+    """Return the exit code. If an `DetachedThread` thread still runs, end the process with this code at once."""
+    if any(isinstance(thread, DetachedThread) for thread in threading.enumerate()):
         logging.shutdown()
         sys.stdout.flush()
         os._exit(code)
@@ -108,7 +108,7 @@ class HostedThread:
         if self._thread.is_alive():
             with suppress(RuntimeError):  # it has just ended, and its loop, too
                 self._loop.call_soon_threadsafe(lambda: asyncio.ensure_future(self._hosted.stop()))
-            ended(self._thread, self._thread.name)
+            join_thread(self._thread, self._thread.name)
         self._loop.close()
 
     def _run(self) -> None:
@@ -116,14 +116,14 @@ class HostedThread:
             with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
                 runner.run(self._hosted.run())
         except BaseException as error:  # noqa: BLE001 -- the thread ends, and the process must know
-            if isinstance(error, RuntimeError) and _ending():
+            if isinstance(error, RuntimeError) and _is_shutting_down():
                 return
             self.failed = error
             _log.critical("%s has failed; the server ends", self._thread.name, exc_info=error)
             self.on_failure()
 
 
-def _ending() -> bool:
+def _is_shutting_down() -> bool:
     """Return whether Python is ending, when no executor takes new work. Programs may leave a folder open."""
     try:
         with ThreadPoolExecutor(1) as probe:

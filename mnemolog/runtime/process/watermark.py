@@ -37,7 +37,7 @@ class Watermark:
         with self._lock:
             self._at = -1
 
-    async def reached(self, target: int, seconds: float) -> bool:
+    async def wait_for(self, target: int, seconds: float) -> bool:
         """Wait until everything before `target` is done; return False after `seconds`."""
         loop = asyncio.get_running_loop()
         with self._lock:

@@ -10,7 +10,7 @@ import secrets
 import time
 from collections.abc import Iterator, Sequence
 
-from mnemolog.audit.transfer.erasure_list import ErasureRecord, Erasures, Returned, returned
+from mnemolog.audit.transfer.erasure_list import ErasureRecord, Erasures, ReturnedData, find_returned
 from mnemolog.domain.aggregates.access import ClientTarget, KeyTarget, RevokeClient, RevokeKey, RevokeToken, TokenTarget
 from mnemolog.domain.aggregates.maintenance import Hide, HideTarget
 from mnemolog.domain.aggregates.message import message_of
@@ -24,7 +24,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import proposal_id
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
-from mnemolog.runtime.deployment import Audited
+from mnemolog.runtime.deployment import AuditLog
 from mnemolog.runtime.operator import CommandRejected, Operator
 
 ACTOR = f"{WORKERS}restore"
@@ -33,7 +33,7 @@ _PATIENCE = 300.0
 
 
 async def apply(
-    here: Audited,
+    here: AuditLog,
     held: Operator,
     erasures: Erasures,
     told: OnProgress,
@@ -49,7 +49,7 @@ async def apply(
 
     Raises Unavailable if something cannot be erased.
     """
-    found = await returned(here.log, here.partitions, erasures, told)
+    found = await find_returned(here.log, here.partitions, erasures, told)
     if found.unknown and not force:
         message = (
             f"the list of erasures does not know {found.unknown:,} that this log holds: it is of another log. Take the"
@@ -60,7 +60,7 @@ async def apply(
     deadline = time.monotonic() + _PATIENCE
     while left:
         await _propose(held, sorted(left), told)
-        before, left = left, _erased(await returned(here.log, here.partitions, erasures, told))
+        before, left = left, _find_unerased(await find_returned(here.log, here.partitions, erasures, told))
         if left != before:
             deadline = time.monotonic() + _PATIENCE
         elif time.monotonic() > deadline:
@@ -73,7 +73,7 @@ async def apply(
     return len(things)
 
 
-def _erased(found: Returned) -> set[ErasureRecord]:
+def _find_unerased(found: ReturnedData) -> set[ErasureRecord]:
     """Return what must still be erased. What had to be hidden or revoked is done."""
     return {thing for thing in found.things if thing.how == "erased"}
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
 from mnemolog.audit.fact_index import FactIndex
-from mnemolog.audit.log_reader import About, Facts, collected
-from mnemolog.audit.proof.erasure_receipt import NothingErased, Scan, commands_left, receipt, scanned
+from mnemolog.audit.log_reader import About, Facts, collect_records
+from mnemolog.audit.proof.erasure_receipt import NothingErased, Scan, commands_left, receipt, scan_partition
 from mnemolog.audit.proof.slot_scan import Footprint, name_thing, scan_slots
 from mnemolog.domain.aggregates import message, session
 from mnemolog.domain.aggregates.person import THINGS, PersonErased
@@ -141,7 +141,7 @@ class Inspector:
 
 
 async def _scan_stream(log: Facts, partition: int, named: str, event: int | None, tenant: str | None) -> Scan:
-    records = await collected(log, [partition], About(stream=named).wants)
+    records = await collect_records(log, [partition], About(stream=named).wants)
     if not records or tenant not in {None, records[0].headers["tenant"]}:
         raise _unknown_stream(named)
     stream, entry = records[0].headers["stream"], None
@@ -149,7 +149,7 @@ async def _scan_stream(log: Facts, partition: int, named: str, event: int | None
         entry = session.entry(event)
     elif kind_of(stream) == "group" and "/" not in named:  # a group has its first message's id, so it is named in full
         entry = message.entry(named)
-    return await scanned(log, partition, stream, int(records[0].headers["slot"]), entry)
+    return await scan_partition(log, partition, stream, int(records[0].headers["slot"]), entry)
 
 
 def _make_footprint(scan: Scan, partition: int) -> Footprint:

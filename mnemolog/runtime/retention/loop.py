@@ -21,8 +21,8 @@ from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.process.threads import until_stopped
 from mnemolog.runtime.retention.nights import NIGHTS, Nights
 from mnemolog.runtime.retention.people import PeopleUpkeep
-from mnemolog.runtime.retention.remains import WaitingPlace, hidden, show
-from mnemolog.runtime.settings.nightly import Done, Nightly
+from mnemolog.runtime.retention.remains import WaitingPlace, make_hidden_check, show
+from mnemolog.runtime.settings.nightly import LastRunFile, Nightly
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionReport
 
@@ -31,14 +31,14 @@ _PAUSE = 5.0
 _SAID = {"timers": "timers and graces", "sweep": "the nightly sweep"}
 
 
-class Retaining:
+class RetentionLoop:
     """Runs a `Retention` on schedule until it is stopped."""
 
     def __init__(  # noqa: PLR0913 -- what to do, when, and whom to tell
         self,
         retention: Retention,
         nightly: Nightly,
-        done: Done,
+        done: LastRunFile,
         clock: Callable[[], int],
         metrics: Metrics,
         pause: float = _PAUSE,
@@ -84,7 +84,7 @@ class Retaining:
             await asyncio.sleep(self._pause)
 
     async def _look(self) -> None:
-        self._tell("timers", await self._counted("timers", self._retention.tick(self._clock())))
+        self._tell("timers", await self._run_and_count("timers", self._retention.tick(self._clock())))
         now = self._clock()
         if self._people is not None:
             await self._people.step(now)
@@ -94,7 +94,7 @@ class Retaining:
         elif night > done or done > now:  # `done > now`: the clock was wrong, and must not delay the next sweep
             if self._people is not None:
                 await self._people.extend_holds()
-            report = await self._counted("sweep", self._retention.sweep(night))
+            report = await self._run_and_count("sweep", self._retention.sweep(night))
             self._tell("sweep", report)
             self._nights.add(night, now, report)
             self._tidy()
@@ -102,7 +102,7 @@ class Retaining:
         self._metrics.swept.set((self._done.read() or 0) / SECOND)
         await show(self._metrics, self._places, self._clock)
 
-    async def _counted(self, what: str, run: Awaitable[RetentionReport]) -> RetentionReport:
+    async def _run_and_count(self, what: str, run: Awaitable[RetentionReport]) -> RetentionReport:
         try:
             report = await run
         except Exception:
@@ -129,7 +129,7 @@ class RetentionPorts(NamedTuple):
     tidy: Callable[[], None] = lambda: None
 
 
-class RetainingBeside:
+class EmbeddedRetention:
     """The loop beside an embedded server. A host calls `run`, and `stop` to end it."""
 
     def __init__(
@@ -142,7 +142,7 @@ class RetainingBeside:
     ) -> None:
         """`places` report erased data that is not physically gone. The usage log in `held` is closed at the end."""
         self._usage = held.usage
-        self._retaining = retaining(settings, held, clock, metrics, places)
+        self._retaining = build_retention_loop(settings, held, clock, metrics, places)
 
     async def run(self) -> None:
         """Work until stopped."""
@@ -156,21 +156,21 @@ class RetainingBeside:
         await self._retaining.stop()
 
 
-def retaining(
+def build_retention_loop(
     settings: Settings,
     held: RetentionPorts,
     clock: Callable[[], int],
     metrics: Metrics,
     places: Sequence[WaitingPlace] = (),
-) -> Retaining:
+) -> RetentionLoop:
     """Return the loop for a deployment. The time of the last sweep is stored in the data folder."""
     rate = float(settings.retention_rate)
     due = StoreDue(held.store, held.partitions)
     retention = Retention(due, held.propose, settings.rules(), secrets.token_bytes, rate=rate, usage=held.usage)
     nightly = Nightly(settings.retention_at, settings.retention_zone)
-    done = Done(settings.data / "last-sweep")
-    places, nights = [hidden(due, clock), *places], Nights(settings.data / NIGHTS)
+    done = LastRunFile(settings.data / "last-sweep")
+    places, nights = [make_hidden_check(due, clock), *places], Nights(settings.data / NIGHTS)
     people = PeopleUpkeep(held.propose, held.store, held.partitions)
-    return Retaining(
+    return RetentionLoop(
         retention, nightly, done, clock, metrics, places=places, tidy=held.tidy, people=people, nights=nights
     )

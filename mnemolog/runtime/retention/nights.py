@@ -54,7 +54,7 @@ def _rows(counts: dict[tuple[str, str], int]) -> list[dict[str, Any]]:
     return [{"tenant": tenant, "category": what, "count": n} for (tenant, what), n in sorted(counts.items())]
 
 
-def _told(rows: Iterable[dict[str, Any]]) -> str:
+def _format_counts(rows: Iterable[dict[str, Any]]) -> str:
     return ", ".join(f"{one['count']} {one['category']} of {one['tenant']}" for one in rows)
 
 
@@ -79,7 +79,7 @@ def report_nights(path: Path, *, as_json: bool) -> int:
         if as_json:
             sys.stdout.write(json.dumps(said) + "\n")
         elif said:
-            deleted, kept = _told(said.get("deleted", ())), _told(said.get("kept", ()))
+            deleted, kept = _format_counts(said.get("deleted", ())), _format_counts(said.get("kept", ()))
             told = deleted or ("nothing" if kept else "nothing was due")
             sys.stdout.write(f"{said.get('night', '?')[:16]}  {told}{kept and f'; not deleted: {kept}'}\n")
     if not lines:

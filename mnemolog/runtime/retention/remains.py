@@ -47,38 +47,38 @@ class Remainder(NamedTuple):
 WaitingPlace = Callable[[], Awaitable[NotPurged]]
 
 
-def hidden(due: StoreDue, now: Callable[[], int]) -> WaitingPlace:
+def make_hidden_check(due: StoreDue, now: Callable[[], int]) -> WaitingPlace:
     """Return a check for data that is hidden but not erased: in its grace period, or being erased in steps."""
 
-    async def told() -> NotPurged:
+    async def check() -> NotPurged:
         count, since = 0, None
         for partition in range(due.partitions):
-            count += await due.waiting(partition)
-            for first in await due.hidden(partition, now(), 0, 1):
+            count += await due.count_hidden(partition)
+            for first in await due.list_hidden(partition, now(), 0, 1):
                 since = first.since if since is None else min(since, first.since)
         return NotPurged(HIDDEN, count, since)
 
-    return told
+    return check
 
 
 def vectors(folder: Path) -> WaitingPlace:
     """Return a check whether the vector engine's log may contain erased vectors, which is marked in its folder."""
 
-    async def told() -> NotPurged:
+    async def check() -> NotPurged:
         soiled = _dirty_marks(folder)
         return NotPurged(VECTORS, len(soiled), min(soiled, default=None))
 
-    return told
+    return check
 
 
 def redis(files: RedisFiles) -> WaitingPlace:
     """Return a check whether Redis' files may contain deleted rows."""
 
-    async def told() -> NotPurged:
-        since = await files.waiting()
+    async def check() -> NotPurged:
+        since = await files.find_oldest_drop()
         return NotPurged(REDIS, 0 if since is None else 1, since)
 
-    return told
+    return check
 
 
 async def show(metrics: Metrics, places: Sequence[WaitingPlace], now: Callable[[], int]) -> None:

@@ -1,6 +1,6 @@
 """Write the usage log, answer auditors' questions about it, and delete records about erased data.
 
-1. `UsageErasing` follows the facts and deletes the usage records of what was erased. Facts may come twice, because
+1. `UsageEraser` follows the facts and deletes the usage records of what was erased. Facts may come twice, because
    deleting again changes nothing.
 2. A recorder in another process may write a deleted record again while its hour lasts. So it is deleted once more after
    that hour. Until then, the stored offset stays before that fact, so that it is not forgotten after a restart.
@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from mnemolog.domain.ports.storage import Log
-from mnemolog.domain.ports.usage import HOUR, LastUse, Usage, UsageRecord, UsageWanted, usage_gone
+from mnemolog.domain.ports.usage import HOUR, LastUse, Usage, UsageFilter, UsageRecord, usage_gone
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.times import SECOND
@@ -32,13 +32,13 @@ _SLACK = 300 * SECOND
 """How much the clocks of gateways may differ, and how late their writes may be."""
 
 
-class _Again(NamedTuple):
+class _RepeatedRemoval(NamedTuple):
     """What to delete once more, and when; `offset` is that of the fact."""
 
     due: int
     partition: int
     offset: int
-    wanted: UsageWanted
+    wanted: UsageFilter
 
 
 class FollowedOffsets:
@@ -63,7 +63,7 @@ class FollowedOffsets:
         new.replace(self._path)
 
 
-class UsageErasing:
+class UsageEraser:
     """Follows the facts of a deployment. Use it in one task or thread only."""
 
     def __init__(
@@ -73,7 +73,7 @@ class UsageErasing:
         places: FollowedOffsets,
         partitions: int = 1,
         *,
-        forget: Callable[[UsageWanted], None] | None = None,
+        forget: Callable[[UsageFilter], None] | None = None,
         clock: Callable[[], int] = lambda: 0,
     ) -> None:
         """`forget` tells the recorder what to drop, if the only one is in this process."""
@@ -84,12 +84,12 @@ class UsageErasing:
         self._forget = forget
         self._clock = clock
         self._at: dict[int, int] | None = None
-        self._again: list[_Again] = []
+        self._again: list[_RepeatedRemoval] = []
         self._kept: dict[int, int] = {}
 
     async def step(self) -> None:
         """Follow all partitions to the end, delete again what is due for that, and store the offsets."""
-        at = await self._begun()
+        at = await self._load_offsets()
         for partition in range(self._partitions):
             end = await self._log.end(partition)
             while at[partition] < end:
@@ -111,9 +111,11 @@ class UsageErasing:
                 self._forget(wanted)
         await self._usage.remove(*(wanted for _, wanted in gone))  # together, since on Kafka that reads the topic
         if self._forget is None:
-            self._again += [_Again((one.before or 0) + HOUR + _SLACK, partition, offset, one) for offset, one in gone]
+            self._again += [
+                _RepeatedRemoval((one.before or 0) + HOUR + _SLACK, partition, offset, one) for offset, one in gone
+            ]
 
-    def reached(self, offset: int) -> None:
+    def advance_to(self, offset: int) -> None:
         """Report that the facts of the only partition have been passed to `take` up to an offset."""
         self._at = {0: offset}
 
@@ -126,10 +128,10 @@ class UsageErasing:
             self._places.write(places)
             self._kept = places
 
-    async def _begun(self) -> dict[int, int]:
+    async def _load_offsets(self) -> dict[int, int]:
         if self._at is None:
             at = self._places.read()
-            if not at and not await self._usage.count(UsageWanted()):  # nothing that could be removed
+            if not at and not await self._usage.count(UsageFilter()):  # nothing that could be removed
                 at = {partition: await self._log.end(partition) for partition in range(self._partitions)}
             self._at = {partition: at.get(partition, 0) for partition in range(self._partitions)}
         return self._at
@@ -151,16 +153,16 @@ def recorder(settings: Settings, clock: Callable[[], int], entropy: Callable[[in
     return Recorder(clock, entropy, queries=settings.usage == "queries")
 
 
-class Asking:
+class UsageReader:
     """Answers questions about the usage log. Each opens the log on its own thread."""
 
     def __init__(self, opened: OpenUsage) -> None:
         """`opened` opens the usage log."""
         self._opened = opened
 
-    async def __call__(self, wanted: UsageWanted, limit: int) -> tuple[int, Sequence[UsageRecord]]:
+    async def __call__(self, wanted: UsageFilter, limit: int) -> tuple[int, Sequence[UsageRecord]]:
         """Return the number of matching records, and the newest of them."""
-        return await asyncio.to_thread(lambda: asyncio.run(self._asked(wanted, limit)))
+        return await asyncio.to_thread(lambda: asyncio.run(self._query_records(wanted, limit)))
 
     async def uses(self) -> Sequence[LastUse]:
         """Return when each credential was last used."""
@@ -170,13 +172,13 @@ class Asking:
         async with self._opened() as usage:
             return await usage.uses()
 
-    async def _asked(self, wanted: UsageWanted, limit: int) -> tuple[int, Sequence[UsageRecord]]:
+    async def _query_records(self, wanted: UsageFilter, limit: int) -> tuple[int, Sequence[UsageRecord]]:
         async with self._opened() as usage:
             records = await usage.records(wanted, limit)
             return (len(records) if len(records) < limit else await usage.count(wanted)), records
 
 
-class Flushing:
+class UsageFlusher:
     """Writes the recorder's counts regularly until it is stopped, and then the rest."""
 
     def __init__(self, counted: Recorder, opened: OpenUsage, pause: float = _PAUSE) -> None:
@@ -212,7 +214,7 @@ class Flushing:
             self._recorder.unwritten()
             _log.warning("the usage log waits: %s", str(error) or "it did not take the last records in time")
         else:
-            self._recorder.written()
+            self._recorder.mark_written()
             self._recorder.uses_written(uses)
 
 

@@ -18,7 +18,7 @@ import numpy as np
 
 from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.http_client import create_client
-from mnemolog.projections.embedding.batching import normalised
+from mnemolog.projections.embedding.batching import normalise_vector
 from mnemolog.projections.embedding.model_files import API_PREFIX
 from mnemolog.runtime.settings.settings import BadConfiguration
 
@@ -105,7 +105,7 @@ class EndpointEmbedder:
         if not dimension or self.dimension not in {0, dimension}:
             message = f"the embeddings endpoint does not answer with one vector of {self.model} for each text"
             raise Unavailable(message)
-        return [normalised(row) for row in rows]
+        return [normalise_vector(row) for row in rows]
 
 
 def _split_evenly(text: str, count: int) -> list[str]:
@@ -114,4 +114,4 @@ def _split_evenly(text: str, count: int) -> list[str]:
 
 
 def _average(rows: list[Matrix]) -> Matrix:
-    return normalised(np.mean(rows, axis=0))
+    return normalise_vector(np.mean(rows, axis=0))

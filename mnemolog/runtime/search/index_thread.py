@@ -22,9 +22,9 @@ from mnemolog.projections.vectors.indexer import Indexer, Room
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.process.threads import Unwaited, ended
+from mnemolog.runtime.process.threads import DetachedThread, join_thread
 from mnemolog.runtime.process.watermark import Watermark
-from mnemolog.runtime.search.model import Loading, load_indexed
+from mnemolog.runtime.search.model import LazyIndex, load_indexed
 from mnemolog.runtime.settings.settings import Settings
 
 _log = logging.getLogger(__name__)
@@ -73,9 +73,9 @@ def load_for(folder: Folder, settings: Settings) -> Embedder:
     return load_indexed(settings, models_in(folder.vectors))
 
 
-def kept_in(folder: Folder, settings: Settings) -> Loading:
+def kept_in(folder: Folder, settings: Settings) -> LazyIndex:
     """Return the model and the index of a folder. They are not loaded yet."""
-    return Loading(partial(load_for, folder, settings), partial(index_in, folder))
+    return LazyIndex(partial(load_for, folder, settings), partial(index_in, folder))
 
 
 class IndexLag:
@@ -105,13 +105,13 @@ class IndexLag:
             _log.warning("partition %d: search is behind: %s", self._partition, self.reason)
 
 
-class Indexing:
+class IndexThread:
     """Runs an `Indexer` for each partition on its own thread, after loading the model."""
 
     def __init__(
         self,
         followed: Followed,
-        loading: Loading,
+        loading: LazyIndex,
         *,
         partitions: int = 1,
         projected: Watermark | None = None,
@@ -147,14 +147,14 @@ class Indexing:
         """Stop embedding and close the index. A model that is still being loaded is not waited for."""
         self._stopping.set()
         self._ended.advance(0)
-        ended(self._thread, "the last texts to be indexed")
+        join_thread(self._thread, "the last texts to be indexed")
 
-    async def indexed(self, partition: int, offset: int, seconds: float) -> bool:
+    async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
         """Wait until the index has reached a fact offset; return whether it has."""
         self._asked[partition].advance(offset)
         if self._projected:
             self._projected.advance(offset)
-        return await self._indexed[partition].reached(offset, seconds)
+        return await self._indexed[partition].wait_for(offset, seconds)
 
     def trouble(self) -> dict[str, str]:
         """Return why searches are not possible, for the server's health check; empty if they are.
@@ -179,7 +179,7 @@ class Indexing:
             if not first.acquire(blocking=False) and self.loading.ready:
                 asyncio.run(self.loading.close())
 
-        model = Unwaited(load, "mnemolog-model")
+        model = DetachedThread(load, "mnemolog-model")
         model.start()
         while model.is_alive() and not self._stopping.is_set():
             model.join(_IDLE)
@@ -189,7 +189,7 @@ class Indexing:
     async def _main(self) -> None:
         async with self._followed() as (log, store):
             tasks = [asyncio.create_task(self._keep(log, store, p)) for p in range(len(self._indexed))]
-            await self._ended.reached(0, math.inf)
+            await self._ended.wait_for(0, math.inf)
             for waiting in self._resting:
                 waiting.cancel()
             _, late = await asyncio.wait(tasks, timeout=_PATIENCE)
@@ -230,7 +230,7 @@ class Indexing:
 
     async def _follow(self, log: Log, store: Store, condition: PartitionHealth) -> None:
         partition = condition.partition
-        indexed = partial(self._watch.applied, "vectors", condition)
+        indexed = partial(self._watch.record_batch, "vectors", condition)
         room = Room(texts=self._texts)
         indexer = Indexer(log, store, self.loading, self.loading, partition, room, indexed=indexed)
         failed = 0
@@ -240,12 +240,12 @@ class Indexing:
             self._watch.metrics.unembedded.inc(indexer.failed - failed)
             failed = indexer.failed
             if not read:
-                condition.took()
+                condition.report_caught_up()
             self._indexed[partition].advance(indexer.offset)
             self._late[partition].tell(indexer.behind)
             await self.loading.scrub()  # rarely does anything, but a busy index needs it, too
             if not indexer.behind:
-                await self._more(partition, indexer.offset + 1, found=read > 0)
+                await self._wait_for_more(partition, indexer.offset + 1, found=read > 0)
 
     def _texts(self) -> int:
         """Return how many texts may be embedded now: none while stopping, fewer if users have written since."""
@@ -254,23 +254,23 @@ class Indexing:
         before, self._seen = self._seen, self._projected.at if self._projected else -1
         return LOT * (max(cores() - 1, 1) if self._seen != before else 2 * cores())
 
-    async def _more(self, partition: int, offset: int, *, found: bool) -> None:
+    async def _wait_for_more(self, partition: int, offset: int, *, found: bool) -> None:
         """Wait for more facts, and shortly for further ones. A search up to `offset` ends both waits."""
         asked = self._asked[partition]
         if found:
             self._found[partition] = time.monotonic()
-        elif not await self._rested(partition, offset):
+        elif not await self._wait_for_fact(partition, offset):
             return
-        if await asked.reached(offset, _GATHER) and not found:
+        if await asked.wait_for(offset, _GATHER) and not found:
             await asyncio.sleep(_LOOK)  # a search waits for it, but it may not have arrived here yet
 
-    async def _rested(self, partition: int, offset: int) -> bool:
+    async def _wait_for_fact(self, partition: int, offset: int) -> bool:
         """Wait for a fact for a while; return whether one has come. Stopping ends this at once."""
         if self._stopping.is_set():
             return False
         told = self._projected or self._asked[partition]
         quiet = self._projected is not None or time.monotonic() - self._found[partition] > _A_WHILE
-        news = told.reached(offset, _QUIET if quiet else _IDLE)
+        news = told.wait_for(offset, _QUIET if quiet else _IDLE)
         waiting = asyncio.ensure_future(news)
         self._resting.add(waiting)
         try:

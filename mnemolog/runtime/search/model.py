@@ -48,7 +48,7 @@ def load_embedder(settings: Settings) -> Embedder:
     silence()
     if settings.embedder == "onnx":
         try:
-            return _prepared(settings)
+            return _load_prepared(settings)
         except UnexportableError as error:
             _log.warning("the embedding model %s runs on PyTorch: %s", settings.model, error)
     return SentenceTransformerEmbedder(settings.model)
@@ -100,7 +100,7 @@ def new_models(settings: Settings) -> Path:
     return places[-1]
 
 
-def _prepared(settings: Settings) -> Embedder:
+def _load_prepared(settings: Settings) -> Embedder:
     """Load the prepared model. If no folder has it, prepare it first."""
     from mnemolog.projections.embedding.model_files import find_builtin
     from mnemolog.projections.embedding.onnx_model import Unusable
@@ -159,7 +159,7 @@ class Scrubs(Protocol):
         ...
 
 
-class Loading:
+class LazyIndex:
     """Stands for an embedder and an index while they are loaded. Implements the ports `Embedder` and `Vectors`.
 
     If the index fails during a change, it is closed, because its engine would fail again. Then it can be opened again.
@@ -242,7 +242,7 @@ class Loading:
 
     async def scrub(self) -> bool:
         """Remove erased vectors from the engine's log if necessary; return whether that was done."""
-        async with self._changed() as vectors:
+        async with self._guard_change() as vectors:
             return await vectors.scrub() if isinstance(vectors, Scrubs) else False
 
     async def search(
@@ -257,12 +257,12 @@ class Loading:
 
     async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
         """Change the index."""
-        async with self._changed() as vectors:
+        async with self._guard_change() as vectors:
             await vectors.apply(partition, points, gone, checkpoint)
 
-    async def stored(self, identifiers: Sequence[str]) -> Sequence[str]:
+    async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point."""
-        return await self._index().stored(identifiers)
+        return await self._index().find_stored(identifiers)
 
     async def count(self) -> int:
         """Return how many points are stored."""
@@ -287,7 +287,7 @@ class Loading:
         return vectors
 
     @asynccontextmanager
-    async def _changed(self) -> AsyncIterator[Vectors]:
+    async def _guard_change(self) -> AsyncIterator[Vectors]:
         """Provide the index for a change. If its engine fails, close it."""
         try:
             yield self._index()
@@ -309,7 +309,7 @@ class Loading:
 class WaitingEmbedder:
     """The port `Embedder` for queries. They wait until the model is loaded."""
 
-    def __init__(self, loading: Loading, seconds: float) -> None:
+    def __init__(self, loading: LazyIndex, seconds: float) -> None:
         """A query waits up to `seconds`."""
         self._loading, self._seconds = loading, seconds
         self._ending = threading.Event()

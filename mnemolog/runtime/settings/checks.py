@@ -88,7 +88,7 @@ def _values(settings: Settings) -> Iterator[str]:
         key = b""
     if key is not None and len(key) < _KEY_BYTES:
         yield f"MNEMOLOG_TOKEN_KEY must be {_KEY_BYTES} bytes or more in hex; `openssl rand -hex 32` makes one"
-    yield from _signing(settings)
+    yield from _check_signing(settings)
     if settings.qdrant and not _is_url(settings.qdrant, "http", "https"):
         yield f"MNEMOLOG_QDRANT must be a URL like http://127.0.0.1:6333, not {settings.qdrant!r}"
     try:
@@ -101,7 +101,7 @@ def _values(settings: Settings) -> Iterator[str]:
         yield f"MNEMOLOG_RETENTION_AT or MNEMOLOG_RETENTION_ZONE is wrong: {error}"
 
 
-def _signing(settings: Settings) -> Iterator[str]:
+def _check_signing(settings: Settings) -> Iterator[str]:
     """Check the settings about signing keys."""
     rules = settings.rules()
     if (settings.authority_key and not is_key(settings.authority_key)) or not all(map(is_key, rules.authorities)):

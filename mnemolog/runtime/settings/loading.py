@@ -50,7 +50,7 @@ def load(options: Mapping[str, Any], file: Path | None = None, *, only: tuple[st
             else:
                 sources[setting] = source
                 try:
-                    held = _held(source, raw) if setting != name else raw
+                    held = _read_secret(source, raw) if setting != name else raw
                     values[setting] = _read(source, held, known[setting], secret=setting in SECRETS)
                 except BadConfiguration as error:
                     said.append(str(error))
@@ -106,7 +106,7 @@ def _from_options(options: Mapping[str, Any]) -> list[tuple[str, str, Any]]:
     return [(f"--{n.replace('_', '-')}", n, value) for n, value in options.items() if value is not None]
 
 
-def _held(source: str, file: Any) -> str:
+def _read_secret(source: str, file: Any) -> str:
     """Return the secret in a file, without a line break at the end."""
     try:
         return text_of(Path(file).expanduser().read_bytes()).rstrip("\n")

@@ -34,7 +34,7 @@ class Nightly:
         return from_datetime(datetime.combine(local.date() - timedelta(days=1), self._at, self._zone))
 
 
-class Done:
+class LastRunFile:
     """A file with the time of the last sweep."""
 
     def __init__(self, path: Path) -> None:

@@ -225,12 +225,12 @@ class Settings:
             never_allowed=self.never,
             learning=self.learn_after > 0,
             grace=self.grace_days * 86_400,
-            signers=_listed(self.signed_tenants),
-            authorities=_listed(self.authorities.lower()),
+            signers=_split_list(self.signed_tenants),
+            authorities=_split_list(self.authorities.lower()),
         )
 
 
-def _listed(text: str) -> tuple[str, ...]:
+def _split_list(text: str) -> tuple[str, ...]:
     """Return a comma-separated list, sorted and without duplicates, so that its order does not change the rules."""
     return tuple(sorted({name.strip() for name in text.split(",") if name.strip()}))
 

@@ -58,7 +58,9 @@ def tls(settings: Settings, server: str) -> ssl.SSLContext:
     try:
         context = ssl.create_default_context(cafile=ca or None)
     except OSError as error:
-        message = f"{variable}_CA must be a file of certificates in PEM, and {ca} cannot be used: {_said(error, ca)}"
+        message = (
+            f"{variable}_CA must be a file of certificates in PEM, and {ca} cannot be used: {_explain_error(error, ca)}"
+        )
         raise BadConfiguration(message) from None
     try:
         if certificate:
@@ -67,7 +69,7 @@ def tls(settings: Settings, server: str) -> ssl.SSLContext:
         message = (
             f"{variable}_CERTIFICATE and {variable}_KEY must be files in PEM that belong together, and the key must"
             f" have no passphrase; {certificate} and {key or certificate} cannot be used:"
-            f" {_said(error, certificate, key)}"
+            f" {_explain_error(error, certificate, key)}"
         )
         raise BadConfiguration(message) from None
     return context
@@ -77,7 +79,7 @@ def _layer(settings: Settings) -> str:
     return "SSL" if settings.kafka_tls else "PLAINTEXT"
 
 
-def _said(error: OSError, *files: str) -> str:
+def _explain_error(error: OSError, *files: str) -> str:
     """Return what is wrong. OpenSSL does not say if a file starts with a byte-order mark or is in UTF-16."""
     for file in filter(None, files):
         with suppress(OSError), Path(file).open("rb") as opened:

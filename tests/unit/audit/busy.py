@@ -14,7 +14,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.workers.log.sqlite import SqliteLog, connect
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.snapshot import MemorySnapshot
 from tests.given import KEY, NOON
 
@@ -27,7 +27,7 @@ class Folder:
         self.path = path
         self.log = SqliteLog(path, lambda: next(clock))
         self.store = SqliteStore(lambda: connect(path, durable=False))
-        self.sequencing = Sequencing(self.log, lambda: MemorySnapshot(KEY), Rules())
+        self.sequencing = SequencerLoop(self.log, lambda: MemorySnapshot(KEY), Rules())
         self.projector = Projector(self.log, self.store)
         self.said = 0
 

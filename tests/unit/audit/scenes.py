@@ -11,9 +11,16 @@ from pathlib import Path
 
 from mnemolog.audit.log_reader import Differences
 from mnemolog.audit.verification import rederivation
-from mnemolog.audit.verification.partition import Check, SlotHead, Verified, derived, verified, walked
-from mnemolog.audit.verification.rederivation import Derived, Walked, candidates
-from mnemolog.audit.verification.stores import Folded
+from mnemolog.audit.verification.partition import (
+    Check,
+    PartitionReport,
+    SlotHead,
+    rederive_facts,
+    verify_partition,
+    walk_chains,
+)
+from mnemolog.audit.verification.rederivation import ChainSummary, DerivationCounts, candidates
+from mnemolog.audit.verification.stores import FoldedViews
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.records import CONTROL_KEY
@@ -23,7 +30,7 @@ from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
 from mnemolog.workers.log.sqlite import SqliteLog, connect
 from mnemolog.workers.retention.eraser import proposals
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot
@@ -41,7 +48,7 @@ async def _made(path: Path, seed: int, rounds: int, told: Callable[[int], None])
     clock = count(NOON, 1_000)
     log, state = SqliteLog(path, lambda: next(clock)), connect(path, durable=False)
     store = SqliteStore(lambda: connect(path, durable=False))
-    sequencing = Sequencing(log, lambda: SqliteSnapshot(state, Rules()), Rules())
+    sequencing = SequencerLoop(log, lambda: SqliteSnapshot(state, Rules()), Rules())
     projector, clients = Projector(log, store), Clients(dice)
     await sequencing.start()
     for number in range(rounds):
@@ -70,18 +77,18 @@ def _in_memory() -> State:
 
 def verify(
     path: Path, heads: Sequence[SlotHead] = (), state: Callable[[], State] = _in_memory, shares: int = 0
-) -> tuple[Verified, Folded]:
+) -> tuple[PartitionReport, FoldedViews]:
     """Verify a database, its views too; in so many shares, if any, as processes would that know nothing of another."""
     return asyncio.run(_verified(path, heads, state, shares))
 
 
 async def _verified(
     path: Path, heads: Sequence[SlotHead], state: Callable[[], State], shares: int
-) -> tuple[Verified, Folded]:
+) -> tuple[PartitionReport, FoldedViews]:
     log, views = SqliteLog(path, lambda: 0), connect(path, durable=False)
     try:
         check = Check(1, state, project, candidates(Rules()), SqliteDump(views), heads)
-        return await verified(log, 0, replace(check, apart=_Apart(log, check, shares)) if shares else check)
+        return await verify_partition(log, 0, replace(check, apart=_Apart(log, check, shares)) if shares else check)
     finally:
         views.close()
         await log.close()
@@ -89,22 +96,22 @@ async def _verified(
 
 @dataclass
 class _Apart:
-    """Port `Apart` in this process."""
+    """Port `ParallelVerifier` in this process."""
 
     log: Log
     check: Check
     count: int
 
-    async def walked(self, partition: int, heads: Sequence[SlotHead]) -> tuple[Verified, Walked]:
+    async def walk_chains(self, partition: int, heads: Sequence[SlotHead]) -> tuple[PartitionReport, ChainSummary]:
         """Walk."""
-        return await walked(self.log, partition, replace(self.check, heads=heads))
+        return await walk_chains(self.log, partition, replace(self.check, heads=heads))
 
-    async def derived(self, partition: int, to: Walked) -> list[tuple[Derived, Differences]]:
+    async def rederive_facts(self, partition: int, to: ChainSummary) -> list[tuple[DerivationCounts, Differences]]:
         """Derive each share with a state of its own."""
         mine = rederivation.shares(partition, 1, to, self.count)
-        return [await derived(self.log, share, self.check, to) for share in mine]
+        return [await rederive_facts(self.log, share, self.check, to) for share in mine]
 
 
-def heads_of(result: Verified) -> list[SlotHead]:
+def heads_of(result: PartitionReport) -> list[SlotHead]:
     """Return the heads that a signer would have signed."""
     return [SlotHead("the head", slot, size, bytes.fromhex(root)) for slot, (size, root) in result.heads.items()]

@@ -9,14 +9,14 @@ from itertools import count
 
 import pytest
 
-from mnemolog.audit.verification.partition import Check, Verified, verified
+from mnemolog.audit.verification.partition import Check, PartitionReport, verify_partition
 from mnemolog.audit.verification.rederivation import candidates
 from mnemolog.domain.codec import decode_fact, encode_command
 from mnemolog.domain.values.records import CONTROL_KEY, Transaction
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import project
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
@@ -42,14 +42,14 @@ def empty() -> Keeping:
     return Keeping(lambda: next(clock))
 
 
-async def look(log: MemoryLog, rules: Sequence[Rules]) -> Verified:
+async def look(log: MemoryLog, rules: Sequence[Rules]) -> PartitionReport:
     """Verify the log."""
-    return (await verified(log, 0, Check(1, lambda: State(MemorySnapshot(KEY)), project, rules)))[0]
+    return (await verify_partition(log, 0, Check(1, lambda: State(MemorySnapshot(KEY)), project, rules)))[0]
 
 
 async def say(log: MemoryLog, rules: Rules, *commands: Command) -> list[str]:
     """Have commands decided under these rules; return what their facts are about."""
-    sequencing = Sequencing(log, lambda: MemorySnapshot(KEY), rules)
+    sequencing = SequencerLoop(log, lambda: MemorySnapshot(KEY), rules)
     await sequencing.start()
     following = await log.end(0)
     names = [f"{following} {number}" for number in range(len(commands))]
@@ -114,7 +114,7 @@ def test_what_was_decided_before_ids_were_unique_is_no_difference() -> None:
     async def story() -> None:
         log = Keeping(lambda: NOON)
         for rules, kept in ((Rules(unique_ids=False), 2), (Rules(), 1)):
-            sequencing = Sequencing(log, lambda: MemorySnapshot(KEY), rules)
+            sequencing = SequencerLoop(log, lambda: MemorySnapshot(KEY), rules)
             await sequencing.start()
             one, other = (envelope(add_memory(text, agent=str(rules.unique_ids))) for text in ("one", "other"))
             await log.append(0, [encode_command(said) for said in (one, other._replace(secret=one.secret))])

@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from mnemolog.audit import log_reader, verifier
-from mnemolog.audit.proof.erasure_receipt import receipt, scanned
+from mnemolog.audit.proof.erasure_receipt import receipt, scan_partition
 from mnemolog.audit.proof.signed_heads import HeadKey
 from mnemolog.audit.transfer.export import ExportManifest, export
-from mnemolog.audit.verification.partition import Check, Verified, verified
+from mnemolog.audit.verification.partition import Check, PartitionReport, verify_partition
 from mnemolog.audit.verification.rederivation import candidates
 from mnemolog.cli.audit.proof import HeadSigner
 from mnemolog.domain.values.errors import Unavailable
@@ -82,8 +82,8 @@ async def exported(log: Erasing, ids: list[str], folder: Path) -> None:
 
 async def proved(log: Erasing, ids: list[str], folder: Path) -> None:
     """Prove the erasure of the first memory."""
-    scan = await scanned(log, 0, stream("acme", "memory", ids[0]), slot_in(ids[0]))
-    document = AUDITOR.signed(receipt(scan, "now", {"log": scan.left()}, ()))
+    scan = await scan_partition(log, 0, stream("acme", "memory", ids[0]), slot_in(ids[0]))
+    document = AUDITOR.sign_document(receipt(scan, "now", {"log": scan.left()}, ()))
     assert "1 facts" in verifier.check_receipt(document, AUDITOR.public, [])
 
 
@@ -92,10 +92,10 @@ async def walked(log: Erasing, ids: list[str], folder: Path) -> None:
     assert (await looked_at(log)).found.said == []
 
 
-async def looked_at(log: Erasing) -> Verified:
+async def looked_at(log: Erasing) -> PartitionReport:
     """Return what a verification says."""
     check = Check(1, lambda: State(MemorySnapshot(KEY)), project, candidates(Rules()))
-    return (await verified(log, 0, check))[0]
+    return (await verify_partition(log, 0, check))[0]
 
 
 Audit = Callable[[Erasing, list[str], Path], Coroutine[Any, Any, None]]

@@ -17,7 +17,7 @@ import pytest
 
 from mnemolog.audit import verifier
 from mnemolog.audit.log_reader import Differences, pages
-from mnemolog.audit.proof.erasure_receipt import receipt, scanned
+from mnemolog.audit.proof.erasure_receipt import receipt, scan_partition
 from mnemolog.audit.proof.signed_heads import HeadKey, new_head
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.audit.verification.chain_walk import Walk
@@ -65,9 +65,9 @@ class Proofs:
                 if record.headers.get("ce_type", "").split(".")[1:2] == ["erased"]:
                     stream, slot = record.headers["stream"], int(record.headers["slot"])
                     entry = json.loads(record.value or b"")["body"]["took"][0]["subject"]
-                    scans = [await scanned(told.log, partition, stream, slot, one) for one in (None, entry)]
+                    scans = [await scan_partition(told.log, partition, stream, slot, one) for one in (None, entry)]
                     if scan := next((scan for scan in scans if not scan.left()), None):
-                        self.receipts.append(KEY.signed(receipt(scan, "2026-11-22T00:00:00Z", {"log": 0}, ())))
+                        self.receipts.append(KEY.sign_document(receipt(scan, "2026-11-22T00:00:00Z", {"log": 0}, ())))
 
 
 @pytest.fixture(scope="module")
@@ -152,15 +152,17 @@ def test_of_a_whole_stream_all_must_be_erased(proofs: Proofs) -> None:
     """A receipt for one entry does not pass for one about its stream, whatever its signer says was found."""
     one = next(one for one in proofs.receipts if one["entry"] is not None)
     with pytest.raises(verifier.Refused, match="are not erased"):
-        verifier.check_receipt(KEY.signed({**one, "entry": None}), KEY.public, [])
+        verifier.check_receipt(KEY.sign_document({**one, "entry": None}), KEY.public, [])
     with pytest.raises(verifier.Refused, match="nothing of message/another is erased"):
-        verifier.check_receipt(KEY.signed({**one, "entry": "message/another"}), KEY.public, [])
+        verifier.check_receipt(KEY.sign_document({**one, "entry": "message/another"}), KEY.public, [])
 
 
 def test_a_receipt_from_before_there_were_entries_holds(proofs: Proofs) -> None:
     """The first receipts name none: they are about the whole stream, of which all must be erased."""
     for one in proofs.receipts:
-        first = KEY.signed({name: value for name, value in one.items() if name not in {"entry", "key", "signature"}})
+        first = KEY.sign_document(
+            {name: value for name, value in one.items() if name not in {"entry", "key", "signature"}}
+        )
         if one["entry"] is None:
             assert f"facts of {one['stream']} are erased" in verifier.check_receipt(first, KEY.public, [])
         else:
@@ -206,7 +208,7 @@ def changed_and_signed(document: Mapping[str, Any], dice: random.Random) -> dict
         )
         same = [[one["headers"].get(n) for n in verifier.SEALED] + [one["value"]] for one in proved["erasures"]]
         if {"entry": None, **other, "erasures": sealed} != {**proved, "erasures": same}:
-            return KEY.signed({**{name: document[name] for name in ("created", "unseen", "format")}, **other})
+            return KEY.sign_document({**{name: document[name] for name in ("created", "unseen", "format")}, **other})
 
 
 @pytest.mark.parametrize("seed", range(40))
@@ -223,7 +225,7 @@ def test_a_changed_head_is_refused(proofs: Proofs, tmp_path: Path, seed: int) ->
         head = changed(json.loads(file.read_bytes()), dice)
         if how == 1:
             head = {k: v for k, v in json.loads(file.read_bytes()).items() if k not in {"key", "signature"}}
-            head = OTHER.signed(head)
+            head = OTHER.sign_document(head)
         file.write_text(json.dumps(head))
     assert run("heads", tmp_path / "heads", "--trust", KEY.public) == 1
 

@@ -20,7 +20,7 @@ import yaml
 from mnemolog.cli.main import parser
 from mnemolog.gateway.app import operations
 from mnemolog.runtime.monitoring.metrics import Metrics
-from mnemolog.runtime.monitoring.partitions import Standing
+from mnemolog.runtime.monitoring.partitions import PartitionMetrics
 from mnemolog.runtime.settings.loading import load
 from mnemolog.runtime.settings.settings import MEANINGS, PREFIX, SECRETS, Settings
 from tests.containers import KAFKA_IMAGE, QDRANT_IMAGE, REDIS_IMAGE
@@ -344,7 +344,7 @@ def test_prometheus_finds_every_pod_by_the_job_that_is_given() -> None:
 def figures() -> dict[str, set[str]]:
     """Return the labels of every series that a process shows, by its name."""
     found: dict[str, set[str]] = {}
-    for registry in (Metrics().registry, Standing().registry):
+    for registry in (Metrics().registry, PartitionMetrics().registry):
         for collector in registry._collector_to_names:
             labels = {*getattr(collector, "_labelnames", ())}
             for name in registry._collector_to_names[collector]:

@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.conditions import parse
-from mnemolog.projections.stores.matching import fits, meeting
+from mnemolog.projections.stores.matching import build_matches, fits
 from mnemolog.projections.words.metadata import Metadata
 
 pytestmark = pytest.mark.unit
@@ -31,8 +31,8 @@ SAID = {
 def evaluate_everywhere(where):
     """Return the verdicts of the condition itself, of lists, and of searches."""
     condition, stored = parse(where), canonical_json.text(SAID)
-    listed = fits({"metadata": stored}, meeting(condition))
-    return {condition.holds(SAID), listed, bool(Metadata([stored]).meeting(condition)[0])}
+    listed = fits({"metadata": stored}, build_matches(condition))
+    return {condition.holds(SAID), listed, bool(Metadata([stored]).match_condition(condition)[0])}
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ from mnemolog.domain.values.fact import SEALED, Fact
 from mnemolog.domain.values.ids import hmac_sha256, length_prefixed, make_id, parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.records import FactRecord, Position
 from mnemolog.domain.values.rules import Rules
-from mnemolog.domain.values.schema import Command, sent
+from mnemolog.domain.values.schema import Command, dump_given
 from mnemolog.domain.values.times import from_text
 from mnemolog.workers.sequencer.state import State
 from tests import wishes
@@ -163,8 +163,8 @@ def test_sealing_is_the_same_whatever_else_is_carried() -> None:
 
 def test_a_fact_says_only_what_was_sent() -> None:
     """An absent field is absent in the value, a null one null: an update of one must not look like one of the other."""
-    assert sent(MemoryUpdated(metadata=None)) == {"metadata": None}
-    assert sent(MemoryUpdated(content="x")) == {"content": "x"}
+    assert dump_given(MemoryUpdated(metadata=None)) == {"metadata": None}
+    assert dump_given(MemoryUpdated(content="x")) == {"content": "x"}
 
 
 @pytest.mark.parametrize(("slot", "partitions", "partition"), [(758, 1, 0), (758, 8, 6), (4095, 4096, 4095)])

@@ -362,16 +362,16 @@ def logical(world: World, state: State) -> dict[str, Any]:
     owners |= {state.mark(kind, own_id(f.subject)) for f in facts for kind in ("lineage", "piece")}
     owners |= {state.mark("learned", tenant, "bot-0", "ann", f"chat-{n}") for tenant in TENANTS for n in (0, 1)}
     marks |= owners | {state.mark("status", f.subject) for f in facts}
-    owners |= {ranges.hiding(state, owner) for owner in owners}
+    owners |= {ranges.make_hiding_mark(state, owner) for owner in owners}
     return {
-        "owned": {owner: state.owned(owner, 1_000) for owner in owners},
+        "owned": {owner: state.list_owned(owner, 1_000) for owner in owners},
         "slots": {slot: state.slot(slot) for slot in slots},
         "streams": {name: state.stream(name) for name in streams},
         "keys": {mark: state.key(mark) for mark in marks},
         "groups": {f.subject: state.group_of(f.subject.removeprefix("message/")) for f in facts},
         "tokens": {(name, n): state.token(name, n) for name in streams for n in range(20)},
         "window": accepted,
-        "written": {name: state.written(name, None, 1_000) for name in streams},
+        "written": {name: state.list_facts(name, None, 1_000) for name in streams},
         "erasing": state.erasing,
     }
 

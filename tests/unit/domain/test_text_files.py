@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from mnemolog.domain.text_files import checked, json_of, lines, text_of
+from mnemolog.domain.text_files import check_line, json_of, lines, text_of
 from mnemolog.domain.values.errors import Malformed
 
 pytestmark = pytest.mark.unit
@@ -65,7 +65,7 @@ def test_whatever_the_bytes_are_there_is_a_text_or_a_reason() -> None:
         blocks = [raw[at : at + 3] for at in range(0, len(raw), 3)]
         try:
             for number, line in enumerate(lines(blocks), 1):
-                assert "\n" not in checked(line, number)
+                assert "\n" not in check_line(line, number)
         except Malformed:
             refused += 1
     assert 0 < refused < 2_000

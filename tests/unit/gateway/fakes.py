@@ -42,11 +42,11 @@ from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.outcomes import Accepted, Landed, Outcome, Reason, Rejected
 from mnemolog.domain.values.records import Position
-from mnemolog.domain.values.schema import Json, sent
+from mnemolog.domain.values.schema import Json, dump_given
 from mnemolog.gateway import Gateway, GatewaySettings, create_app
 from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.projections.provenance import Provenance
-from mnemolog.projections.stores.matching import said
+from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.ports import Ports
 from mnemolog.service.services import Services
@@ -141,9 +141,9 @@ class World:
                 kept |= {"metadata": None if part.metadata is None else canonical_json.text(part.metadata)}
                 return self._put(envelope, "memory", new, {**kept, "updated": NOW, "text_version": 0})
             case RetireMemory() | RestoreMemory():
-                return memory.missing()
+                return memory.reject_missing()
             case memory.UpdateMemory(target=what, parts=(part,)):
-                fields = sent(part)
+                fields = dump_given(part)
                 if "metadata" in fields:
                     fields["metadata"] = None if part.metadata is None else canonical_json.text(part.metadata)
                 return self._change(envelope, what.memory, fields)
@@ -158,12 +158,12 @@ class World:
             case message.DeleteMessage(target=what):
                 return self._drop(envelope, what.message)
             case policy.SetRetention(parts=(part,)):
-                self.retention |= {**sent(part), "updated": NOW, "created": NOW}
+                self.retention |= {**dump_given(part), "updated": NOW, "created": NOW}
                 return Accepted((Landed("acme/policy", 0, "policy", NOW),))
             case space.CreateSpace(target=by, parts=(part,)):
                 return self._put(envelope, "space", new, {"user": by.user, **part.model_dump()})
             case space.UpdateSpace(target=where, parts=(part,)):
-                return self._change(envelope, where.space, sent(part))
+                return self._change(envelope, where.space, dump_given(part))
             case space.DeleteSpace(target=where):
                 return self._drop(envelope, where.space)
             case session_commands.CreateSession(target=where, parts=(part,)):
@@ -172,7 +172,7 @@ class World:
                 had = self.rows.get(which.session, {"version": 0})["version"]
                 if which.version not in {None, had}:
                     return Rejected(Reason.VERSION_MISMATCH, "Session version mismatch: expected 9, current 1")
-                return self._change(envelope, which.session, {**sent(part), "version": had + 1})
+                return self._change(envelope, which.session, {**dump_given(part), "version": had + 1})
             case session_commands.DeleteSession(target=which):
                 return self._drop(envelope, which.session)
             case session_commands.AppendEvents() | session_commands.UpdateEvents() | session_commands.DeleteEvent():
@@ -370,7 +370,7 @@ class World:
         """Return a tenant's key."""
         return next((row for row in self.keys_by_id.get(identifier, []) if row["tenant"] == tenant), None)
 
-    async def reached(self, position: Position, slot: int) -> bool:
+    async def has_reached(self, position: Position, slot: int) -> bool:
         """Tell that the views have come there, after a number of looks."""
         self.looks.append((position, slot))
         return len(self.looks) > self.reached_after
@@ -390,7 +390,7 @@ class World:
     async def find(self, scope: Scope, question: SearchQuestion) -> SearchAnswer:
         """Find every memory whose metadata fit."""
         found = await self.search(scope, question.text, question.threshold or 0, question.limit)
-        hits = [hit for hit in found if question.where is None or question.where.holds(said(hit.memory))]
+        hits = [hit for hit in found if question.where is None or question.where.holds(read_metadata(hit.memory))]
         return SearchAnswer([Ranked(hit.memory, 1.0, hit.similarity) for hit in hits[: question.limit]])
 
     async def find_messages(self, *_: object) -> MessageAnswer:

@@ -11,7 +11,7 @@ import httpx
 import pytest
 from starlette.types import ASGIApp
 
-from mnemolog.gateway.middleware import Gate, Watching
+from mnemolog.gateway.middleware import Gate, MonitoringMiddleware
 from tests.unit.gateway.fakes import API_TOKEN, Server
 
 pytestmark = pytest.mark.unit
@@ -27,12 +27,12 @@ class Seen:
     begun_with: list[tuple[str, bool]] = dataclasses.field(default_factory=list)
     answers: list[tuple[str, str, int, str]] = dataclasses.field(default_factory=list)
 
-    def begun(self, trace: str, *, traced: bool) -> Seen:
+    def start_request(self, trace: str, *, traced: bool) -> Seen:
         """Remember."""
         self.begun_with.append((trace, traced))
         return self
 
-    def answered(self, *how: Any) -> None:
+    def record_response(self, *how: Any) -> None:
         """Remember."""
         self.answers.append(how)
 
@@ -59,7 +59,7 @@ MEMORY = {"agentID": "a", "invokerID": "b", "content": "tea"}
 def test_a_request_is_named_by_its_route() -> None:
     """An id in a path, and a path or method that there is not, become no label; a write names its command."""
     seen, server = Seen(), Server(no_auth=True)
-    app = Watching(server.app, seen)
+    app = MonitoringMiddleware(server.app, seen)
     added = ask(app, "POST", "/v1/memories", json=MEMORY)
     ask(app, "GET", f"/v1/memories({added.json()['id']})")
     ask(app, "GET", "/secret/of/a/caller")
@@ -75,7 +75,7 @@ def test_a_request_is_named_by_its_route() -> None:
 def test_what_is_refused_at_the_door_is_watched_too() -> None:
     """A gateway that has not reached Kafka counts its refusals, and shows health and figures."""
     seen, server = Seen(), Server(figures=figures, no_auth=True)
-    app = Watching(Gate(server.app, lambda: False), seen)
+    app = MonitoringMiddleware(Gate(server.app, lambda: False), seen)
     assert [ask(app, "GET", path).status_code for path in ("/v1/memories", "/health/live", "/metrics")] == [
         503,
         200,
@@ -92,7 +92,11 @@ def test_an_app_that_breaks_has_answered_500() -> None:
 
     seen = Seen()
     with pytest.raises(RuntimeError):
-        asyncio.run(Watching(broken, seen)({"type": "http", "path": "/", "method": "GET", "headers": []}, None, None))  # type: ignore[arg-type]
+        asyncio.run(
+            MonitoringMiddleware(broken, seen)(
+                {"type": "http", "path": "/", "method": "GET", "headers": []}, None, None
+            )
+        )  # type: ignore[arg-type]
     assert seen.answers == [("GET", "unmatched", 500, "")]
 
 
@@ -100,7 +104,7 @@ def test_an_app_that_breaks_has_answered_500() -> None:
 def test_a_command_carries_the_span_of_its_request(ours: str, carried: str) -> None:
     """Traced here, that of this server, a child of the caller's; else the caller's own; also on `POST /commands`."""
     seen, server = Seen(ours), Server(no_auth=True)
-    app = Watching(server.app, seen)
+    app = MonitoringMiddleware(server.app, seen)
     ask(app, "POST", "/v1/memories", json=MEMORY, headers={"traceparent": CALLER})
     event = {
         "specversion": "1.0",
@@ -119,7 +123,7 @@ def test_a_command_carries_the_span_of_its_request(ours: str, carried: str) -> N
 def test_what_machines_ask_every_second_is_not_traced(path: str) -> None:
     """It is counted all the same."""
     seen = Seen()
-    ask(Watching(Server(figures=figures, no_auth=True).app, seen), "GET", path)
+    ask(MonitoringMiddleware(Server(figures=figures, no_auth=True).app, seen), "GET", path)
     assert seen.begun_with == [("", False)]
     assert seen.answers == [("GET", path, 200, "")]
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mnemolog.domain.ports.usage import HOUR, UsageRecord, UsageScope, UsageWanted
+from mnemolog.domain.ports.usage import HOUR, UsageFilter, UsageRecord, UsageScope
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.service.read_counter import Recorder
@@ -38,7 +38,7 @@ def a_recorder(clock: Clock | None = None, **options: Any) -> Recorder:
 def taken(recorder: Recorder) -> Sequence[UsageRecord]:
     """Take what has changed, as written."""
     found = recorder.take()
-    recorder.written()
+    recorder.mark_written()
     return found
 
 
@@ -49,16 +49,16 @@ def test_the_last_use_of_a_credential_is_written_once_a_minute() -> None:
     """However many requests come; at the end all that is newer; what could not be written comes again."""
     clock = Clock()
     recorder = a_recorder(clock)
-    recorder.came("acme", "token/a")
+    recorder.record_use("acme", "token/a")
     (first,) = recorder.take_uses()
     assert recorder.take_uses() == [first]
     recorder.uses_written([first])
     clock.now += 59 * SECOND
-    recorder.came("acme", "token/a")
+    recorder.record_use("acme", "token/a")
     assert recorder.take_uses() == []
     assert recorder.take_uses(every=True) == [first._replace(at=clock.now)]
     clock.now += SECOND
-    recorder.came("acme", "token/a")
+    recorder.record_use("acme", "token/a")
     last = recorder.take_uses()
     assert last == [first._replace(at=clock.now)]
     recorder.uses_written(last)
@@ -69,17 +69,17 @@ def test_reads_of_one_kind_are_one_record_that_rolls() -> None:
     """Its counts rise under one key, whose slot is the scope's; another actor, action or scope has one of its own."""
     clock = Clock()
     recorder = a_recorder(clock)
-    recorder.used("acme", "client/a", "search", ANN, 2)
+    recorder.record_read("acme", "client/a", "search", ANN, 2)
     (before,) = taken(recorder)
     clock.now += 7
-    recorder.used("acme", "client/a", "search", ANN, 3)
+    recorder.record_read("acme", "client/a", "search", ANN, 3)
     (after,) = taken(recorder)
     assert (after.key, after.calls, after.found, after.last - after.first) == (before.key, 2, 5, 7)
     assert slot_in(after.key) == slot_of("acme", "bot", "ann")
     assert taken(recorder) == []
-    recorder.used("acme", "client/b", "search", ANN, 0)
-    recorder.used("acme", "client/a", "list", ANN, 0)
-    recorder.used("acme", "client/a", "search", UsageScope(), 0)
+    recorder.record_read("acme", "client/b", "search", ANN, 0)
+    recorder.record_read("acme", "client/a", "list", ANN, 0)
+    recorder.record_read("acme", "client/a", "search", UsageScope(), 0)
     assert len({record.key for record in taken(recorder)} | {after.key}) == 4
 
 
@@ -87,14 +87,14 @@ def test_a_new_hour_begins_a_new_record() -> None:
     """And lets go of those whose hour is over once they are written."""
     clock = Clock()
     recorder = a_recorder(clock)
-    recorder.used("acme", "a", "read", ANN, 1)
+    recorder.record_read("acme", "a", "read", ANN, 1)
     (old,) = taken(recorder)
     clock.now += HOUR
-    recorder.used("acme", "a", "read", ANN, 1)
+    recorder.record_read("acme", "a", "read", ANN, 1)
     (new,) = taken(recorder)
     assert (new.calls, new.key != old.key, new.first - old.first) == (1, True, HOUR)
     clock.now += HOUR
-    recorder.used("acme", "a", "list", ANN, 1)
+    recorder.record_read("acme", "a", "list", ANN, 1)
     taken(recorder)
     assert len(recorder._rolling) == 1
 
@@ -103,10 +103,10 @@ def test_memory_is_bounded_and_what_is_dropped_is_counted() -> None:
     """Written records make room, the oldest first; unwritten ones do not, and then new reads are dropped."""
     recorder = a_recorder(most=3)
     for n in range(5):
-        recorder.used("acme", f"a{n}", "read", ANN, 1)
+        recorder.record_read("acme", f"a{n}", "read", ANN, 1)
     assert (recorder.recorded, recorder.dropped, len(recorder._rolling)) == (3, 2, 3)
     taken(recorder)
-    recorder.used("acme", "a9", "read", ANN, 1)
+    recorder.record_read("acme", "a9", "read", ANN, 1)
     assert [record.actor for record in taken(recorder)] == ["a9"]
     assert (recorder.dropped, len(recorder._rolling)) == (2, 3)
 
@@ -114,11 +114,11 @@ def test_memory_is_bounded_and_what_is_dropped_is_counted() -> None:
 def test_what_could_not_be_written_is_taken_again() -> None:
     """With its counts of then; nothing of it makes room meanwhile."""
     recorder = a_recorder(most=1)
-    recorder.used("acme", "a", "read", ANN, 1)
+    recorder.record_read("acme", "a", "read", ANN, 1)
     recorder.take()
-    recorder.used("acme", "b", "read", ANN, 1)
+    recorder.record_read("acme", "b", "read", ANN, 1)
     recorder.unwritten()
-    recorder.used("acme", "a", "read", ANN, 1)
+    recorder.record_read("acme", "a", "read", ANN, 1)
     (again,) = taken(recorder)
     assert (again.actor, again.calls, recorder.dropped) == ("a", 2, 1)
 
@@ -128,7 +128,7 @@ def test_texts_of_queries_are_kept_only_where_wanted() -> None:
     silent, telling = a_recorder(), a_recorder(queries=True)
     for recorder in (silent, telling):
         for n in (0, 0, *range(25)):
-            recorder.used("acme", "a", "search", ANN, 1, f"query {n}")
+            recorder.record_read("acme", "a", "search", ANN, 1, f"query {n}")
     assert taken(silent)[0].queries == ()
     assert taken(telling)[0].queries == tuple(f"query {n}" for n in range(5, 25))
 
@@ -136,11 +136,11 @@ def test_texts_of_queries_are_kept_only_where_wanted() -> None:
 def test_what_is_forgotten_is_not_written_again() -> None:
     """The next read of it begins anew."""
     recorder = a_recorder()
-    recorder.used("acme", "a", "read", ANN, 1)
-    recorder.used("acme", "a", "read", UsageScope("bot", "bob"), 1)
-    recorder.forget(UsageWanted("acme", "bot", "ann"))
+    recorder.record_read("acme", "a", "read", ANN, 1)
+    recorder.record_read("acme", "a", "read", UsageScope("bot", "bob"), 1)
+    recorder.forget(UsageFilter("acme", "bot", "ann"))
     assert [record.scope.invoker for record in taken(recorder)] == ["bob"]
-    recorder.used("acme", "a", "read", ANN, 1)
+    recorder.record_read("acme", "a", "read", ANN, 1)
     assert [record.calls for record in taken(recorder)] == [1]
 
 
@@ -158,7 +158,7 @@ class Kept:
         world.tokens = {sha256(API_TOKEN): token_row("acme") | {"roles": list(roles)}}
         self.server = Server(world, recorder=self.recorder, usage=self.asked)
 
-    async def asked(self, wanted: UsageWanted, limit: int) -> tuple[int, Sequence[UsageRecord]]:
+    async def asked(self, wanted: UsageFilter, limit: int) -> tuple[int, Sequence[UsageRecord]]:
         """Answer an auditor."""
         return await self.usage.count(wanted), await self.usage.records(wanted, limit)
 
@@ -212,7 +212,7 @@ def test_auditors_see_the_usage_of_their_tenant_only() -> None:
     """By scope, actor and time, the newest within a limit, with the number of all."""
     kept = Kept("auditor")
     for tenant, invoker in (("acme", "ann"), ("acme", "bob"), ("bolt", "ann")):
-        kept.recorder.used(tenant, "client/a", "search", UsageScope("bot", invoker), 3, "the text of a query")
+        kept.recorder.record_read(tenant, "client/a", "search", UsageScope("bot", invoker), 3, "the text of a query")
     kept.counted()
     answer = kept.server.sap("GET", "/audit/usage").json()
     assert answer["total"] == 2

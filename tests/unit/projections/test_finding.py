@@ -47,9 +47,9 @@ class Memories:
         self.vectors = MemoryVectors(2)
         self.offset = 0
         self.texts: dict[str, str] = {}
-        self.search = ScopedSearch(self.store, self.vectors, Angles(), self.indexed, wait=wait)
+        self.search = ScopedSearch(self.store, self.vectors, Angles(), self.wait_indexed, wait=wait)
 
-    async def indexed(self, partition: int, offset: int, seconds: float) -> bool:
+    async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
         """Tell at once how far the index is."""
         del seconds
         return (await self.vectors.checkpoint(partition) or 0) >= offset

@@ -20,5 +20,5 @@ def test_an_owner_is_counted_without_his_tenant() -> None:
     client: Any = AsyncMock()
     client.count.return_value = SimpleNamespace(count=900_000)
     collection: Any = SimpleNamespace(name="m")
-    assert asyncio.run(QdrantVectors(client, collection, exact_up_to=100_000)._crowded(Scope("acme", "a", "i")))
+    assert asyncio.run(QdrantVectors(client, collection, exact_up_to=100_000)._is_crowded(Scope("acme", "a", "i")))
     assert [one.key for one in client.count.call_args.kwargs["count_filter"].must] == ["owner"]

@@ -21,7 +21,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests import wishes
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
@@ -48,7 +48,7 @@ class Deployment:
         self.store = MemoryStore()
         self.queries = StoreQueries(self.store, partitions)
         self.ids: dict[str, list[str]] = defaultdict(list)
-        self.workers: dict[int, tuple[Sequencing, Projector]] = {}
+        self.workers: dict[int, tuple[SequencerLoop, Projector]] = {}
 
     async def say(self, command: Command, tenant: str = "acme") -> None:
         """Have a command decided and projected."""
@@ -60,7 +60,7 @@ class Deployment:
         record = encode_command(Envelope(f"c{self.said}", tenant, "client/x", slot, secret, command))
         await self.log.append(where, [record])
         if where not in self.workers:
-            made = Sequencing(self.log.again(), lambda: MemorySnapshot(b"k" * 32), Rules(), where, self.n)
+            made = SequencerLoop(self.log.again(), lambda: MemorySnapshot(b"k" * 32), Rules(), where, self.n)
             await made.start()
             self.workers[where] = made, Projector(self.log, self.store, where)
         sequencing, projector = self.workers[where]
@@ -291,9 +291,9 @@ def test_a_reader_knows_whether_a_position_is_in_what_he_reads(both: tuple[Deplo
     async def asked(here: Deployment) -> None:
         for where, (sequencing, _) in here.workers.items():
             position = sequencing.state.position
-            assert await here.queries.reached(position, where)
-            assert not await here.queries.reached(Position(position.epoch, position.offset + 1), where)
-        assert not await StoreQueries(MemoryStore(), here.n).reached(Position(0, 0), 0)
+            assert await here.queries.has_reached(position, where)
+            assert not await here.queries.has_reached(Position(position.epoch, position.offset + 1), where)
+        assert not await StoreQueries(MemoryStore(), here.n).has_reached(Position(0, 0), 0)
 
     for here in both:
         asyncio.run(asked(here))

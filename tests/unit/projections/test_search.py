@@ -260,7 +260,7 @@ class Plant:
         while await projector.step():
             pass
 
-    async def indexed(self) -> dict[str, int]:
+    async def wait_indexed(self) -> dict[str, int]:
         """Let the indexer finish; return the versions that it holds."""
         await self.projected()
         while await self.indexer.step():
@@ -282,7 +282,7 @@ async def test_the_newest_text_of_a_batch_is_indexed_with_its_version() -> None:
     ):
         plant.log.tell(story.when(wish))
     assert isinstance(story.log[0][0].payload, MemoryAdded)
-    assert await plant.indexed() == {story.id("memory", 0): 1}
+    assert await plant.wait_indexed() == {story.id("memory", 0): 1}
     (hit,) = await plant.vectors.search(SCOPE, Directions().embed(["30"])[0], 1)
     assert hit.similarity == pytest.approx(1)
 
@@ -300,7 +300,7 @@ async def test_the_indexer_stays_behind_the_projector() -> None:
     assert await plant.indexer.step() == 1
     assert await plant.indexer.step() == 0
     assert plant.indexer.offset == 1
-    assert await plant.indexed() == {story.id("memory"): 1}
+    assert await plant.wait_indexed() == {story.id("memory"): 1}
 
 
 @told
@@ -310,7 +310,7 @@ async def test_a_text_that_cannot_be_embedded_is_counted_and_blocks_nothing() ->
     story = given()
     for text in ("10", "no angle", "20"):
         plant.log.tell(story.when(wishes.add_memory(text)))
-    assert await plant.indexed() == {story.id("memory", 0): 0, story.id("memory", 2): 0}
+    assert await plant.wait_indexed() == {story.id("memory", 0): 0, story.id("memory", 2): 0}
     assert plant.indexer.failed == 1
 
 
@@ -320,7 +320,7 @@ async def test_a_change_that_leaves_no_vector_moves_the_stored_checkpoint() -> N
     plant = Plant()
     story = given()
     plant.log.tell(story.when(wishes.add_memory("no angle")))
-    assert await plant.indexed() == {}
+    assert await plant.wait_indexed() == {}
     assert await plant.vectors.checkpoint(0) == 1
 
 
@@ -331,13 +331,13 @@ async def test_an_index_that_is_lost_is_filled_again_whenever_that_happens() -> 
     story = given()
     plant.log.tell(story.when(wishes.add_memory("10")))
     plant.log.tell(story.when(wishes.add_memory("20")))
-    whole = await plant.indexed()
+    whole = await plant.wait_indexed()
     assert len(whole) == 2
     plant.vectors._forget()
-    assert await plant.indexed() == whole
+    assert await plant.wait_indexed() == whole
     plant.vectors._forget()
     plant.log.tell(story.when(wishes.add_memory("30")))
-    assert len(await plant.indexed()) == 3
+    assert len(await plant.wait_indexed()) == 3
 
 
 @told
@@ -352,7 +352,7 @@ async def test_an_index_is_filled_again_that_held_only_what_had_overtaken_others
         await plant.indexer.step()
         assert await plant.vectors.count() == 1
         plant.vectors._forget()
-        assert await plant.indexed() == {story.id("memory"): 0}
+        assert await plant.wait_indexed() == {story.id("memory"): 0}
 
 
 @told
@@ -362,14 +362,14 @@ async def test_an_index_ahead_of_a_log_that_lost_its_end_begins_anew() -> None:
     story = given()
     for text in ("10", "20", "30"):
         plant.log.tell(story.when(wishes.add_memory(text)))
-    assert len(await plant.indexed()) == 3
+    assert len(await plant.wait_indexed()) == 3
     del plant.log.records[1:]
     await plant.projected()
     plant.indexer = Indexer(plant.log, plant.store, plant.vectors, plant.embedder)
     assert await plant.indexer.step() == 1
     for text in ("40", "50"):
         plant.log.tell(story.when(wishes.add_memory(text)))
-    assert {story.id("memory", 3), story.id("memory", 4)} < (await plant.indexed()).keys()
+    assert {story.id("memory", 3), story.id("memory", 4)} < (await plant.wait_indexed()).keys()
 
 
 @told
@@ -389,7 +389,7 @@ async def test_a_store_lost_between_two_reads_leaves_no_memory_out() -> None:
     assert await plant.indexer.step() == 0
     assert await plant.vectors.checkpoint(0) is None
     plant.store.rows = rows  # type: ignore[method-assign]
-    assert await plant.indexed() == {story.id("memory"): 0}
+    assert await plant.wait_indexed() == {story.id("memory"): 0}
 
 
 class Counting(Directions):
@@ -413,7 +413,7 @@ async def test_while_others_want_the_cores_few_texts_are_embedded_at_a_time() ->
         plant.log.tell(story.when(wishes.add_memory(f"{n} {'x' * (n % 3)}")))
     room = Room(texts=partial(next, iter([16, 16, 64, 16, 64])))
     plant.indexer = Indexer(plant.log, plant.store, plant.vectors, plant.embedder, 0, room)
-    assert len(await plant.indexed()) == 99  # as many as a search returns at the most
+    assert len(await plant.wait_indexed()) == 99  # as many as a search returns at the most
     assert await plant.vectors.count() == 150
     assert [len(lot) for lot in plant.embedder.given] == [16, 16, 64, 16, 38]
     lengths = [length for lot in plant.embedder.given for length in lot]
@@ -432,7 +432,7 @@ async def test_long_texts_are_embedded_in_part_and_hold_up_nobody_for_long() -> 
     (hit,) = await plant.vectors.search(Scope("acme", "bot", "bob"), (1, 0), 9)
     assert hit.id == story.id("memory", 40)
     assert max(length for lot in plant.embedder.given for length in lot) == 8_000
-    assert len(await plant.indexed()) == 40
+    assert len(await plant.wait_indexed()) == 40
     assert sum(map(len, plant.embedder.given)) == 41  # nothing twice
 
 
@@ -541,13 +541,13 @@ async def test_a_hundred_texts_that_overtook_others_count_as_indexed() -> None:
     plant, story = Plant(), given()
     for n in range(100):
         plant.log.tell(story.when(wishes.add_memory(f"{n % 90}")))
-    assert await plant.indexed()
+    assert await plant.wait_indexed()
     plant.vectors._checkpoints[0] = 0  # as it stands while an earlier batch is embedded
 
     async def never(partition: int, offset: int, seconds: float) -> bool:
         return False
 
-    assert await Freshness(plant.store, plant.vectors, never).missing(0, SCOPE, (1, 0)) == 0
+    assert await Freshness(plant.store, plant.vectors, never).count_missing(0, SCOPE, (1, 0)) == 0
 
 
 @told
@@ -555,7 +555,7 @@ async def test_what_is_deleted_leaves_the_index_before_others_have_come_in() -> 
     """A removal overtakes all texts that were written before it."""
     plant, story = Plant(), given()
     plant.log.tell(story.when(wishes.add_memory("10")))
-    assert len(await plant.indexed()) == 1
+    assert len(await plant.wait_indexed()) == 1
     for n in range(600):
         plant.log.tell(story.when(wishes.add_memory(f"{n % 90}", invoker="bob")))
     plant.log.tell(story.when(lambda s: wishes.delete_memory(s.id("memory", 0))))
@@ -577,7 +577,7 @@ async def test_an_indexer_that_is_told_to_stop_leaves_the_rest_for_later() -> No
     assert [len(lot) for lot in plant.embedder.given] == [16]
     assert await plant.vectors.checkpoint(0) is None
     plant.indexer = Indexer(plant.log, plant.store, plant.vectors, plant.embedder)
-    assert len(await plant.indexed()) == 40
+    assert len(await plant.wait_indexed()) == 40
 
 
 def test_hits_are_what_the_port_says() -> None:

@@ -6,17 +6,17 @@ import threading
 
 import pytest
 
-from mnemolog.projections.edge_index.index import Sharing
+from mnemolog.projections.edge_index.index import ReadWriteLock
 
 pytestmark = pytest.mark.unit
 
 
 def test_readers_are_inside_together() -> None:
     """Two that wait for each other inside both come out again."""
-    sharing, both = Sharing(), threading.Barrier(2, timeout=10)
+    sharing, both = ReadWriteLock(), threading.Barrier(2, timeout=10)
 
     def read() -> None:
-        with sharing.reading():
+        with sharing.lock_for_reading():
             both.wait()
 
     threads = [threading.Thread(target=read) for _ in range(2)]
@@ -29,7 +29,7 @@ def test_readers_are_inside_together() -> None:
 
 def test_a_writer_is_alone() -> None:
     """Neither a reader nor another writer ever sees the middle of its work."""
-    sharing, seen = Sharing(), list[int]()
+    sharing, seen = ReadWriteLock(), list[int]()
     pair = [0, 0]
 
     def write() -> None:
@@ -41,7 +41,7 @@ def test_a_writer_is_alone() -> None:
 
     def read() -> None:
         for _ in range(300):
-            with sharing.reading():
+            with sharing.lock_for_reading():
                 seen.append(pair[0] - pair[1])
 
     threads = [threading.Thread(target=work) for work in (write, write, read, read)]
@@ -55,11 +55,11 @@ def test_a_writer_is_alone() -> None:
 
 def test_a_writer_that_waits_comes_before_new_readers() -> None:
     """Readers without end do not keep it out; after an error inside, the lock is free again."""
-    sharing, order = Sharing(), list[str]()
+    sharing, order = ReadWriteLock(), list[str]()
     inside, leave = threading.Event(), threading.Event()
 
     def first() -> None:
-        with sharing.reading():
+        with sharing.lock_for_reading():
             inside.set()
             leave.wait(10)
 
@@ -68,7 +68,7 @@ def test_a_writer_that_waits_comes_before_new_readers() -> None:
             order.append("writer")
 
     def late() -> None:
-        with sharing.reading():
+        with sharing.lock_for_reading():
             order.append("reader")
 
     reader = threading.Thread(target=first)
@@ -86,5 +86,5 @@ def test_a_writer_that_waits_comes_before_new_readers() -> None:
     assert order == ["writer", "reader"]
     with pytest.raises(ZeroDivisionError), sharing:
         raise ZeroDivisionError
-    with sharing.reading(), sharing.reading():
+    with sharing.lock_for_reading(), sharing.lock_for_reading():
         order.append("free")

@@ -17,7 +17,7 @@ from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.snapshot import MemorySnapshot
 from tests.doubles.store import MemoryStore
 from tests.given import KEY
@@ -54,7 +54,7 @@ class Scene:
         self.zombie = Projector(self.line.log, self.line.store)
         self.line.say(delete_session(self.space, self.session))
 
-    def hidden(self, store: MemoryStore) -> bool:
+    def list_hidden(self, store: MemoryStore) -> bool:
         """Tell whether no read of the views shows it."""
 
         async def read() -> list[Any]:
@@ -100,42 +100,42 @@ def projected(scene: Scene, store: MemoryStore) -> MemoryStore:
 
 def test_it_is_hidden_in_every_read_and_takes_no_write(scene: Scene) -> None:
     """As soon as the fact is projected; before, the face does not answer."""
-    assert not scene.hidden(scene.line.store)
+    assert not scene.list_hidden(scene.line.store)
     scene.line.project()
-    assert scene.hidden(scene.line.store)
+    assert scene.list_hidden(scene.line.store)
     scene.refused()
 
 
 def test_a_rebuild_does_not_show_it(scene: Scene) -> None:
     """Of the whole log, and of the compacted one."""
-    assert scene.hidden(projected(scene, MemoryStore()))
+    assert scene.list_hidden(projected(scene, MemoryStore()))
     scene.line.log.compact(0)
-    assert scene.hidden(projected(scene, MemoryStore()))
+    assert scene.list_hidden(projected(scene, MemoryStore()))
 
 
 def test_views_of_before_do_not_bring_it_back(scene: Scene) -> None:
     """A store that was restored catches up; it is asked only then, as its checkpoint is behind."""
-    assert not scene.hidden(scene.views)
-    assert scene.hidden(projected(scene, scene.views))
+    assert not scene.list_hidden(scene.views)
+    assert scene.list_hidden(projected(scene, scene.views))
 
 
 def test_a_projector_that_was_thought_dead_changes_nothing(scene: Scene) -> None:
     """It applies the facts from before once more, and is told that they are there."""
     scene.line.project()
     asyncio.run(scene.zombie.step())
-    assert scene.hidden(scene.line.store)
+    assert scene.list_hidden(scene.line.store)
 
 
 @pytest.mark.parametrize("state", ["none", "of the beginning", "of before"])
 def test_a_sequencer_that_starts_again_still_refuses(scene: Scene, state: str) -> None:
     """With a snapshot of before the deletion, an older one, or none: it replays to the end first."""
     found = {"none": MemorySnapshot(KEY), "of the beginning": scene.snapshot, "of before": scene.saved}[state]
-    sequencing = Sequencing(scene.line.log, lambda: found, Rules())
+    sequencing = SequencerLoop(scene.line.log, lambda: found, Rules())
     asyncio.run(sequencing.start())
     scene.line.sequencings[0] = sequencing
     scene.refused()
     scene.line.project()
-    assert scene.hidden(scene.line.store)
+    assert scene.list_hidden(scene.line.store)
 
 
 def test_a_retried_write_gets_its_answer_and_brings_nothing_back(scene: Scene) -> None:
@@ -152,7 +152,7 @@ def test_a_retried_write_gets_its_answer_and_brings_nothing_back(scene: Scene) -
     assert all(isinstance(result, Accepted) and result.repeated for result in results)
     assert [record for record in line.facts()[before:] if record.key != "position"] == []
     line.project()
-    assert scene.hidden(line.store)
+    assert scene.list_hidden(line.store)
 
 
 def test_its_key_is_free_for_another(scene: Scene) -> None:

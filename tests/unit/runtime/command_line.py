@@ -17,7 +17,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 
@@ -67,7 +67,10 @@ def cut_short(data: Path) -> None:
     async def decide() -> None:
         folder = Folder(data)
         log, state, store = folder.log(), folder.connection(), SqliteStore(folder.connection)
-        sequencing, projector = Sequencing(log, lambda: SqliteSnapshot(state, Rules()), Rules()), Projector(log, store)
+        sequencing, projector = (
+            SequencerLoop(log, lambda: SqliteSnapshot(state, Rules()), Rules()),
+            Projector(log, store),
+        )
         await sequencing.start()
         while await sequencing.step() is not None:
             pass

@@ -18,7 +18,7 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.workers.log.sqlite import SqliteLog
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.snapshot import MemorySnapshot
 from tests.given import KEY, NOON
 from tests.unit.runtime.command_line import Run, facts
@@ -37,7 +37,7 @@ def told(data: Path, command: Command, number: int, actor: str, at: int) -> None
         name = f"command-{number}"
         slot = slot_of_command("acme", name, command) or 0
         await log.append(0, [encode_command(Envelope(name, "acme", actor, slot, KEY, command))])
-        sequencing = Sequencing(log, lambda: MemorySnapshot(KEY), Rules())
+        sequencing = SequencerLoop(log, lambda: MemorySnapshot(KEY), Rules())
         await sequencing.start()
         await sequencing.step()
         while await Projector(log, store).step():

@@ -17,7 +17,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id
 from mnemolog.runtime.distributed import sequencing as role
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests import wishes
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
@@ -53,7 +53,7 @@ def test_guarantee_7_what_is_being_erased_goes_on_although_commands_never_end() 
 
     async def story() -> None:
         log, snapshot = Busy(lambda: NOON, partitions=1), MemorySnapshot(KEY)
-        first = Sequencing(log, lambda: snapshot, Rules())
+        first = SequencerLoop(log, lambda: snapshot, Rules())
         await first.start()
         await log.append(0, [log.record(wishes.add_memory("text"))])
         done = await first.step()
@@ -67,7 +67,7 @@ def test_guarantee_7_what_is_being_erased_goes_on_although_commands_never_end() 
             return facts[-1].headers["ce_type"] == "memory.erased.v1" and b'"ended":true' in (facts[-1].value or b"")
 
         working = asyncio.create_task(
-            role.sequence(log, lambda: Sequencing(log, lambda: snapshot, Rules()), PartitionHealth(0), settled)
+            role.sequence(log, lambda: SequencerLoop(log, lambda: snapshot, Rules()), PartitionHealth(0), settled)
         )
         try:
             async with asyncio.timeout(20):

@@ -16,7 +16,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.runtime import data_folder as folders
 from mnemolog.runtime.data_folder import Folder, SequencingLock
-from mnemolog.runtime.embedded.log_loop import Embedded
+from mnemolog.runtime.embedded.log_loop import LogLoop
 from tests import wishes
 from tests.simulation import invariants
 
@@ -72,7 +72,7 @@ async def told(data: Path, command: Command, key: str = "") -> Outcome:
     """Start a server's core on the folder, send it a command, stop it; return the outcome."""
     folder = Folder(data)
     with SequencingLock(folder):
-        core = Embedded(folder, Rules())
+        core = LogLoop(folder, Rules())
         core.start()
         try:
             identifier = key or str(uuid.uuid4())

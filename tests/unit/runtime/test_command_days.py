@@ -10,7 +10,7 @@ import pytest
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import DAY
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.embedded.log_loop import Embedded
+from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.process.clock import now
 from tests import wishes
 from tests.unit.runtime.command_line import bring
@@ -26,7 +26,7 @@ def test_old_commands_go_some_at_a_time_until_the_newest(data: Path, monkeypatch
         back.setattr("mnemolog.runtime.data_folder.now", lambda: now() - 2 * DAY)
         for n in range(5):
             bring(data, wishes.add_memory(f"text {n}"))
-    core = Embedded(Folder(data), Rules(), command_days=1)
+    core = LogLoop(Folder(data), Rules(), command_days=1)
     core.start()
     log = Folder(data).log()
     try:

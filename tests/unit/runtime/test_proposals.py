@@ -17,7 +17,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded import inbox
-from mnemolog.runtime.embedded.log_loop import Embedded
+from mnemolog.runtime.embedded.log_loop import LogLoop
 from tests import wishes
 from tests.given import NOON
 
@@ -43,12 +43,12 @@ def place(outcome: Outcome) -> int:
 
 
 @pytest.fixture
-def core(tmp_path: Path) -> Embedded:
+def core(tmp_path: Path) -> LogLoop:
     """Return a core that has not begun: what is said to it waits."""
-    return Embedded(Folder(tmp_path), Rules())
+    return LogLoop(Folder(tmp_path), Rules())
 
 
-def test_a_user_comes_before_proposals_that_wait(core: Embedded) -> None:
+def test_a_user_comes_before_proposals_that_wait(core: LogLoop) -> None:
     """However many there are; with him come a few, and their outcomes are in their order."""
     proposals = [expiry(make_id(NOON, n, bytes(32), n)) for n in range(200)]
 
@@ -71,7 +71,7 @@ def test_a_user_comes_before_proposals_that_wait(core: Embedded) -> None:
 
 
 def test_proposals_have_their_share_while_users_write_all_the_time(
-    core: Embedded, monkeypatch: pytest.MonkeyPatch
+    core: LogLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A few in each round, or what is due would be put off for ever."""
     monkeypatch.setattr(inbox, "_BATCH", 20)
@@ -91,7 +91,7 @@ def test_proposals_have_their_share_while_users_write_all_the_time(
         core.stop()
 
 
-def test_what_is_proposed_is_done_when_it_is_answered(core: Embedded) -> None:
+def test_what_is_proposed_is_done_when_it_is_answered(core: LogLoop) -> None:
     """The views no longer show it; proposed again, there is nothing to do."""
 
     async def story() -> None:

@@ -11,7 +11,7 @@ from mnemolog.domain.values.records import CONTROL_KEY
 from mnemolog.domain.values.rules import Rules
 from mnemolog.runtime.distributed.sequencing import sequence
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
 from tests.given import KEY, NOON
@@ -44,7 +44,7 @@ def test_a_partition_without_commands_is_marked_at_least_so_often(seconds: float
         working = asyncio.create_task(
             sequence(
                 log,
-                lambda: Sequencing(log, lambda: snapshot, Rules()),
+                lambda: SequencerLoop(log, lambda: snapshot, Rules()),
                 PartitionHealth(0),
                 settled,
                 mark_seconds=seconds,

@@ -14,7 +14,7 @@ _EMBED = """
 import sys
 from mnemolog.runtime.search import model
 from mnemolog.runtime.settings.settings import Settings
-model._prepared = lambda settings: settings
+model._load_prepared = lambda settings: settings
 model.load_embedder(Settings())
 assert "onnxruntime" not in sys.modules
 import onnxruntime

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from mnemolog.domain.aggregates.person import Extent
-from mnemolog.domain.ports.usage import UsageRecord, UsageScope, UsageWanted
+from mnemolog.domain.ports.usage import UsageFilter, UsageRecord, UsageScope
 from mnemolog.domain.values.ids import make_id
 from mnemolog.service.bus import propose_each
 from mnemolog.service.erasure import ErasureRequest
@@ -134,7 +134,7 @@ def test_a_tenant_goes_but_for_what_is_held_and_the_result_says_why(office):
     assert office.call("erasures.erase", kind="tenant").done
     assert "bob" not in office.read_log()
     assert "of another tenant" in office.read_log("bolt")
-    (read,) = asyncio.run(office.usage.records(UsageWanted("acme")))
+    (read,) = asyncio.run(office.usage.records(UsageFilter("acme")))
     assert (read.actor, read.calls, read.scope, read.queries) == ("client/a", 1, UsageScope(), ())
 
 

@@ -73,7 +73,7 @@ def test_a_server_whose_start_is_interrupted_does_not_stay(tmp_path: Path, monke
 
     monkeypatch.setattr(server_process, "_COMMAND", [sys.executable, "-c", "import time; time.sleep(60)"])
     monkeypatch.setattr(subprocess, "Popen", Known)
-    monkeypatch.setattr(ServerProcess, "_announced", interrupted)
+    monkeypatch.setattr(ServerProcess, "_read_url", interrupted)
     with pytest.raises(KeyboardInterrupt):
         ServerProcess(tmp_path / "data")
     assert [process.poll() for process in started] == [-signal.SIGTERM]

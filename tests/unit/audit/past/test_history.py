@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mnemolog.audit.past.history import Change, history, lines, owned
+from mnemolog.audit.past.history import Change, history, lines, select_owned_facts
 from mnemolog.domain.values.records import FactRecord
 from tests.given import NOON, TICK, Story, given
 from tests.wishes import (
@@ -116,7 +116,7 @@ def test_an_owner_has_his_own_streams_only() -> None:
         add_memory("mine"), add_message("mine too"), add_memory("not mine", invoker="bob"), add_memory("gone")
     )
     story.when(delete_memory(story.id("memory")))
-    mine, unknown = owned(compacted(story), "bot", "ann")
+    mine, unknown = select_owned_facts(compacted(story), "bot", "ann")
     assert [entry.what for entry in history(mine)] == ["memory-added", "message-added"]
     assert unknown == 1
 

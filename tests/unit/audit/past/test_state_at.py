@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mnemolog.audit.log_reader import About
-from mnemolog.audit.past.state_at import Moment, Then, replayed
+from mnemolog.audit.past.state_at import Moment, PastState, replay_state
 from mnemolog.domain.ports.audit import NotAsked
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.times import to_text
@@ -35,12 +35,12 @@ from tests.wishes import (
 pytestmark = pytest.mark.unit
 
 
-def then(line: Pipeline, about: About, moment: Moment) -> Then:
+def then(line: Pipeline, about: About, moment: Moment) -> PastState:
     """Replay what a pipeline's log says."""
-    return asyncio.run(replayed(line.log, line.partitions, about, moment, project))
+    return asyncio.run(replay_state(line.log, line.partitions, about, moment, project))
 
 
-def contents(found: Then) -> list[Any]:
+def contents(found: PastState) -> list[Any]:
     """Return the texts of the rows."""
     return [row.fields["content"] for row in found.rows]
 
@@ -63,7 +63,7 @@ async def _at_every_moment(seed: int) -> None:
         found: dict[str, Any] = {}
         being_erased = set()
         for tenant in tenants:
-            state = await replayed(told.log, 1, About(tenant=tenant), Moment(position=position), project)
+            state = await replay_state(told.log, 1, About(tenant=tenant), Moment(position=position), project)
             found |= {row.key: row for row in state.rows}
             being_erased |= {lost.stream for lost in state.lost if not lost.versions}
         assert found.keys() <= rows.keys()
@@ -158,7 +158,7 @@ def test_a_position_is_that_of_one_partition() -> None:
     """Where a tenant lies on several, a position says nothing of the others."""
     told = asyncio.run(Told(1, partitions=2).more(2))
     with pytest.raises(NotAsked, match="give a time"):
-        asyncio.run(replayed(told.log, 2, About(tenant="acme"), Moment.parse("0:1"), project))
+        asyncio.run(replay_state(told.log, 2, About(tenant="acme"), Moment.parse("0:1"), project))
 
 
 def test_what_lies_around_the_moment_is_not_sure() -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from mnemolog.audit.proof.erasure_receipt import commands_left, scanned
+from mnemolog.audit.proof.erasure_receipt import commands_left, scan_partition
 from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.records import Transaction
 from mnemolog.domain.values.streams import stream
@@ -46,7 +46,7 @@ def left(line: Pipeline, name: str, entry: str | None = None) -> int:
     """Return how many kept commands hold what is erased of a stream."""
 
     async def counted() -> int:
-        scan = await scanned(line.log, 0, name, slot_in(name.rpartition("/")[2]), entry)
+        scan = await scan_partition(line.log, 0, name, slot_in(name.rpartition("/")[2]), entry)
         return await commands_left(line.log, 0, scan)
 
     return asyncio.run(counted())
@@ -54,7 +54,7 @@ def left(line: Pipeline, name: str, entry: str | None = None) -> int:
 
 def in_log(line: Pipeline, name: str, entry: str) -> int:
     """Return how many facts of an entry are still in the log."""
-    return asyncio.run(scanned(line.log, 0, name, slot_in(name.rpartition("/")[2]), entry)).left()
+    return asyncio.run(scan_partition(line.log, 0, name, slot_in(name.rpartition("/")[2]), entry)).left()
 
 
 @pytest.mark.parametrize("later", [DAY // 2, 2 * DAY])

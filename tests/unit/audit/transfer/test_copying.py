@@ -15,7 +15,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CONTROL_KEY, Transaction
 from mnemolog.domain.values.rules import Rules
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
 from tests.given import KEY, NOON
@@ -70,7 +70,7 @@ def test_a_moved_log_is_the_same_log(seed: int, partitions: int) -> None:
         for log, many in ((new, partitions), (back, told.partitions)):
             said = envelope(add_memory("after the move"))
             partition = partition_of(said.slot, many)
-            sequencing = Sequencing(log, lambda: MemorySnapshot(KEY), Rules(), partition, many)
+            sequencing = SequencerLoop(log, lambda: MemorySnapshot(KEY), Rules(), partition, many)
             await sequencing.start()
             await log.append(partition, [encode_command(said)])
             transaction = await sequencing.step()

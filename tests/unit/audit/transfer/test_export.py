@@ -14,15 +14,15 @@ from typing import Any
 import pytest
 
 from mnemolog.audit.transfer.copying import NotEmpty, bring_in
-from mnemolog.audit.transfer.export import ExportManifest, export, opened, read
-from mnemolog.audit.verification.partition import Check, Verified, verified
+from mnemolog.audit.transfer.export import ExportManifest, export, open_export, read
+from mnemolog.audit.verification.partition import Check, PartitionReport, verify_partition
 from mnemolog.audit.verification.rederivation import candidates
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Corrupt, Fenced, Malformed
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import project
 from mnemolog.workers.log.sqlite import SqliteLog
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
@@ -50,10 +50,10 @@ async def exported(log: Log, partitions: int, folder: Path) -> ExportManifest:
     return await export(log, partitions, folder, ExportManifest("now", {}))
 
 
-async def sound(log: Log, partitions: int) -> list[Verified]:
+async def sound(log: Log, partitions: int) -> list[PartitionReport]:
     """Verify every partition, and expect nothing wrong."""
     check = Check(partitions, lambda: State(MemorySnapshot(KEY)), project, candidates(Rules()))
-    results = [(await verified(log, partition, check))[0] for partition in range(partitions)]
+    results = [(await verify_partition(log, partition, check))[0] for partition in range(partitions)]
     assert [text for one in results for text in one.found.said] == []
     return results
 
@@ -84,7 +84,7 @@ def test_an_import_is_the_same_log(tmp_path: Path, here: int, there: int) -> Non
 
 async def more(told: Told, log: Any, partitions: int) -> int:
     """Let the same clients go on, on the new log; return how many facts came of that."""
-    nodes = [Sequencing(log, lambda: MemorySnapshot(KEY), Rules(), p, partitions) for p in range(partitions)]
+    nodes = [SequencerLoop(log, lambda: MemorySnapshot(KEY), Rules(), p, partitions) for p in range(partitions)]
     for node in nodes:
         await node.start()
     for said in [said for _ in range(40) for said in told.clients.speak()]:
@@ -127,7 +127,7 @@ def test_an_interrupted_import_goes_on(tmp_path: Path, monkeypatch: pytest.Monke
             with pytest.raises(Fenced):
                 await bring_in(Dying(log, commits), 2, tmp_path / "a")
         with pytest.raises(Corrupt, match="not the log that these facts came from"):
-            await Sequencing(log, lambda: MemorySnapshot(KEY), Rules(), 1, 2).start()
+            await SequencerLoop(log, lambda: MemorySnapshot(KEY), Rules(), 1, 2).start()
         await bring_in(log, 2, tmp_path / "a")
         assert await bring_in(log, 2, tmp_path / "a") == manifest.facts, "done twice changes nothing"
         assert (await exported(log, 2, tmp_path / "b")).sha256 == manifest.sha256
@@ -179,7 +179,7 @@ def test_what_does_not_hold_together_is_not_taken(tmp_path: Path) -> None:
         (tmp_path / "p").mkdir()
         part = ExportManifest("now", {"tenant": "acme"})
         await export(log, 1, tmp_path / "p", part, lambda record: record.headers["tenant"] == "acme")
-        assert opened(tmp_path / "p").facts == part.facts < manifest.facts
+        assert open_export(tmp_path / "p").facts == part.facts < manifest.facts
         with pytest.raises(Malformed, match="filtered"):
             await bring_in(MemoryLog(lambda: NOON), 1, tmp_path / "p")
 

@@ -11,7 +11,7 @@ import pytest
 
 from mnemolog.audit.log_reader import Differences
 from mnemolog.audit.verification import rederivation
-from mnemolog.audit.verification.partition import Check, verified
+from mnemolog.audit.verification.partition import Check, verify_partition
 from mnemolog.audit.verification.rederivation import candidates
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import project
@@ -42,7 +42,7 @@ def test_what_happens_meanwhile_is_no_difference(tmp_path: Path, erasing: bool) 
             happens = [[update_memory(ids[0], content="new")], [add_memory("more"), add_memory("and more")]]
         busy, views = Busy(folder, happens), connect(folder.path, durable=False)
         check = Check(1, lambda: State(MemorySnapshot(KEY)), project, candidates(Rules()), SqliteDump(views))
-        result, _ = await verified(busy, 0, check)
+        result, _ = await verify_partition(busy, 0, check)
         assert result.found == Differences()
         assert result.rows == (4 if erasing else 8)
         views.close()

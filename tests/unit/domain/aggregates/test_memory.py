@@ -46,9 +46,9 @@ def test_a_memory_whose_id_is_made_twice_stands_once_among_its_owners() -> None:
     story.told = 0  # the same record once more, its secret too
     story.when(add_memory("a"), key="same", at=NOON)
     assert [fact.stream for fact, _ in story.log].count(stream) == 2
-    assert [row.ordinal for row in story.state.owned(mark, 9) if row.stream == stream] == [2]
+    assert [row.ordinal for row in story.state.list_owned(mark, 9) if row.stream == stream] == [2]
     story.when(delete_memory(own_id(stream)))
-    assert not [row for row in story.state.owned(mark, 9) if row.stream == stream]
+    assert not [row for row in story.state.list_owned(mark, 9) if row.stream == stream]
 
 
 def test_updates_are_last_writer_wins() -> None:

@@ -9,7 +9,7 @@ from pydantic import ValidationError
 
 from mnemolog.domain.aggregates.session import SessionCreated, SessionUpdated, StrategyExecuted
 from mnemolog.domain.aggregates.state import DecisionContext, Draft, SessionState
-from mnemolog.domain.aggregates.strategy import checked
+from mnemolog.domain.aggregates.strategy import check_strategy
 from mnemolog.domain.codec import seal
 from mnemolog.domain.fold import evolve
 from mnemolog.domain.integrity.hash_chain import start
@@ -65,7 +65,7 @@ def test_strategies_are_kept_as_they_were_written(strategy: dict[str, Any]) -> N
 def test_guarantee_10_what_is_no_strategy_is_refused(strategy: dict[str, Any]) -> None:
     """Not one trigger, wrong numbers, unknown words: refused, alone and within a session."""
     with pytest.raises(ValidationError):
-        checked(strategy)
+        check_strategy(strategy)
     with pytest.raises(ValidationError):
         create_session("s", lifecycle_strategies=[strategy])
 

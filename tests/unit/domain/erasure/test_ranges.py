@@ -242,7 +242,7 @@ def test_a_session_goes_in_ranges_until_it_has_ended(monkeypatch: pytest.MonkeyP
     stream = story.stream("session")
     assert story.body(stream) == Ended()
     assert [story.state.token(stream, n) for n in range(5)] == [None] * 5
-    assert story.state.written(stream, None, 9) == []
+    assert story.state.list_facts(stream, None, 9) == []
     story.when(create_session(space, deduplication_key="K"))
     assert story.facts
     walk(story)
@@ -259,12 +259,12 @@ def test_a_session_whose_last_fact_goes_as_an_events_ends_all_the_same(monkeypat
     stream = story.stream("session")
     story.when(delete_session(space, identifier))
     assert not erase(story, "session", identifier).ended
-    while len(story.state.written(stream, None, 9)) > 1:
-        (last,) = {fact.subject for fact in story.state.written(stream, None, 9)[-1:]}
+    while len(story.state.list_facts(stream, None, 9)) > 1:
+        (last,) = {fact.subject for fact in story.state.list_facts(stream, None, 9)[-1:]}
         story.when(erase_range("session", identifier, last), by="worker/eraser")
-    (last,) = {fact.subject for fact in story.state.written(stream, None, 9)}
+    (last,) = {fact.subject for fact in story.state.list_facts(stream, None, 9)}
     story.when(erase_range("session", identifier, last), by="worker/eraser")
-    assert story.state.written(stream, None, 9) == []
+    assert story.state.list_facts(stream, None, 9) == []
     assert story.state.erasing == {stream}
     closing = erase(story, "session", identifier)
     assert (closing.took, closing.ended) == ((), True)

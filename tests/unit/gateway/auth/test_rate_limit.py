@@ -15,41 +15,41 @@ TOKEN = {"authorization": f"Token {API_TOKEN}"}
 def test_a_burst_passes_and_then_the_rate() -> None:
     """Two a second after four at once; a bucket holds no more than its burst, however long nobody came."""
     limits = Limits(2, 4)
-    assert [limits.refused("acme", NOW) for _ in range(5)] == [0, 0, 0, 0, 1]
-    assert [limits.refused("acme", NOW + SECOND // 2) for _ in range(2)] == [0, 1]
-    assert [limits.refused("acme", NOW + 3_600 * SECOND) for _ in range(5)] == [0, 0, 0, 0, 1]
+    assert [limits.throttle_request("acme", NOW) for _ in range(5)] == [0, 0, 0, 0, 1]
+    assert [limits.throttle_request("acme", NOW + SECOND // 2) for _ in range(2)] == [0, 1]
+    assert [limits.throttle_request("acme", NOW + 3_600 * SECOND) for _ in range(5)] == [0, 0, 0, 0, 1]
 
 
 def test_guarantee_8_one_tenants_requests_are_not_counted_for_another() -> None:
     """However many it makes."""
     limits = Limits(1, 1)
-    assert [limits.refused("acme", NOW) for _ in range(3)] == [0, 1, 1]
-    assert limits.refused("globex", NOW) == 0
+    assert [limits.throttle_request("acme", NOW) for _ in range(3)] == [0, 1, 1]
+    assert limits.throttle_request("globex", NOW) == 0
 
 
 def test_a_clock_that_is_set_back_fills_nothing_and_stops_nobody() -> None:
     """From then on its time counts."""
     limits = Limits(1, 1)
-    assert limits.refused("acme", NOW) == 0
-    assert limits.refused("acme", NOW - 3_600 * SECOND) == 1
-    assert limits.refused("acme", NOW - 3_599 * SECOND) == 0
+    assert limits.throttle_request("acme", NOW) == 0
+    assert limits.throttle_request("acme", NOW - 3_600 * SECOND) == 1
+    assert limits.throttle_request("acme", NOW - 3_599 * SECOND) == 0
 
 
 def test_without_a_rate_there_is_no_limit() -> None:
     """The default."""
     limits = Limits(0)
-    assert not any(limits.refused("acme", NOW) for _ in range(10_000))
+    assert not any(limits.throttle_request("acme", NOW) for _ in range(10_000))
 
 
 def test_buckets_that_are_full_again_are_not_kept() -> None:
     """A million tenants that came once are no million buckets; those that wait still do."""
     limits = Limits(1, 1)
     for number in range(9_999):
-        limits.refused(f"t{number}", NOW)
-    limits.refused("acme", NOW + 10 * SECOND)
-    limits.refused("another", NOW + 10 * SECOND)
+        limits.throttle_request(f"t{number}", NOW)
+    limits.throttle_request("acme", NOW + 10 * SECOND)
+    limits.throttle_request("another", NOW + 10 * SECOND)
     assert len(limits._buckets) == 2
-    assert limits.refused("acme", NOW + 10 * SECOND) == 1
+    assert limits.throttle_request("acme", NOW + 10 * SECOND) == 1
 
 
 @pytest.mark.parametrize("path", ["/v1/memories", "/api/v2/memory/"])

@@ -57,7 +57,7 @@ def test_reasons_are_summed_up_too(caplog: pytest.LogCaptureFixture) -> None:
         refusals = Refusals()
         request = Request({"type": "http", "client": ("192.0.2.1", 1)})
         for why in ("", "a", "b", "b", "c", "d"):
-            refusals.refused(request, why)
+            refusals.record_refusal(request, why)
         refusals._tell()
 
     asyncio.run(story())

@@ -253,6 +253,6 @@ def test_it_stands_in_the_openapi_document() -> None:
 
 def test_an_event_that_is_written_is_read() -> None:
     """The publisher's own events are those that the face takes."""
-    raw = cloud_event.written("i", "memory.add-memory.v1", OWNER, [{"content": "é"}], source="s", tenant="acme")
+    raw = cloud_event.encode_event("i", "memory.add-memory.v1", OWNER, [{"content": "é"}], source="s", tenant="acme")
     found, command = cloud_event.read(json.loads(raw))
     assert (found.id, found.tenant, command.TYPE) == ("i", "acme", "memory.add-memory.v1")

@@ -11,7 +11,7 @@ import qdrant_edge as engine
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.edge_index.dump import EdgeDump
-from mnemolog.projections.edge_index.folder import SHARD, Identity, held, identity_in
+from mnemolog.projections.edge_index.folder import SHARD, Identity, identity_in, lock_folder
 from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.edge_index.migration import (
     beside,
@@ -60,7 +60,7 @@ def test_guarantee_7_an_index_that_nobody_takes_over_goes_by_itself(tmp_path: Pa
     long_ago = (1_000_000_000.0, 1_000_000_000.0)
     for path in (folder, ready / "ready", begun, worked, fresh):
         os.utime(path, long_ago)
-    with held(worked):
+    with lock_folder(worked):
         drop_forgotten(folder)
         assert set(left_beside(folder)) == {worked, fresh}
     drop_forgotten(folder)

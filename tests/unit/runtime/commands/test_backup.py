@@ -234,6 +234,6 @@ def test_guarantee_7_nothing_is_left_of_a_backup_or_restore_that_was_cut_short(
 
     for killed in ("monday.part", "at-work.part"):
         shutil.copytree(tmp_path / "whole", tmp_path / killed)
-    with backup.locked(tmp_path / "at-work.part"):
+    with backup.lock_folder(tmp_path / "at-work.part"):
         assert run("backup", str(tmp_path / "tuesday")).code == 0
     assert sorted(path.name for path in tmp_path.iterdir()) == sorted([*there, "at-work.part", "tuesday"])

@@ -144,7 +144,7 @@ def test_whoever_checks_a_person_s_receipt_reads_how_much_went(
     (tmp_path / "key").write_text("11" * 32)
     assert run("people", "erase", NAME, *ACME, "--receipt", str(receipt), "--key", str(tmp_path / "key")).code == 0
     whole = json.loads(receipt.read_text())
-    receipt.write_text(json.dumps(key.signed({**whole, "unseen": ["vectors: in use"]})))
+    receipt.write_text(json.dumps(key.sign_document({**whole, "unseen": ["vectors: in use"]})))
     assert verify(["receipt", str(receipt), "--trust", key.public]) == 0
     said = capsys.readouterr().out
     assert "with 2 records of this person" in said

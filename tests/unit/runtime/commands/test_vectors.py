@@ -156,7 +156,7 @@ def test_guarantee_7_what_nobody_took_over_is_looked_into_and_can_be_dropped(
     left = run("audit", "prove-erasure", ids[0], "--key", str(key))
     assert (left.code, json.loads(left.out)["left"]["vectors"]) == (1, 1)
     (made,) = left_beside(data / "vectors")
-    with edge_folder.held(made):
+    with edge_folder.lock_folder(made):
         unseen = run("audit", "prove-erasure", ids[0], "--key", str(key))
         assert made.name in json.loads(unseen.out)["unseen"][0]
         assert made.name in run("vectors", "migrate", "--model", DEFAULT_MODEL, "--drop").err

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from mnemolog.domain.ports.audit import NotAsked
-from mnemolog.domain.ports.changes import ChangesWanted
+from mnemolog.domain.ports.changes import ChangeFilter
 from mnemolog.domain.values.rules import ERASE_LIMIT
 from mnemolog.runtime.console.changes import LogChanges
 from tests.unit.pipeline import Pipeline
@@ -29,7 +29,7 @@ from tests.wishes import (
 )
 
 pytestmark = pytest.mark.unit
-ACME = ChangesWanted("acme")
+ACME = ChangeFilter("acme")
 
 
 def changes(pipeline: Pipeline) -> LogChanges:
@@ -43,7 +43,7 @@ def changes(pipeline: Pipeline) -> LogChanges:
     return LogChanges(opened, pipeline.store, pipeline.partitions)
 
 
-def backwards(feed: LogChanges, wanted: ChangesWanted = ACME, limit: int = 3) -> list[Any]:
+def backwards(feed: LogChanges, wanted: ChangeFilter = ACME, limit: int = 3) -> list[Any]:
     """Return all changes, page by page."""
     found: list[Any] = []
     before = None
@@ -56,7 +56,7 @@ def backwards(feed: LogChanges, wanted: ChangesWanted = ACME, limit: int = 3) ->
         before = page.before
 
 
-def forwards(feed: LogChanges, after: str, wanted: ChangesWanted = ACME) -> list[tuple[str, Any]]:
+def forwards(feed: LogChanges, after: str, wanted: ChangeFilter = ACME) -> list[tuple[str, Any]]:
     """Return all changes behind a cursor, each with its own."""
 
     async def told() -> list[tuple[str, Any]]:
@@ -119,7 +119,7 @@ def test_guarantee_7_the_feed_says_nothing_of_what_is_being_erased() -> None:
         assert "secret" not in str(told)
         assert {one["invokerID"] for one in told} == {None, "bob"}
         assert {one["stream"] for one in told if one["what"] == "memory-added"} == {f"acme/memory/{kept}"}
-    assert backwards(feed, ChangesWanted("acme", text="secret")) == []
+    assert backwards(feed, ChangeFilter("acme", text="secret")) == []
 
 
 def test_kinds_and_texts_are_looked_for() -> None:
@@ -128,9 +128,9 @@ def test_kinds_and_texts_are_looked_for() -> None:
     memory = pipeline.say(add_memory("Lives in Hamburg"), add_memory("Likes tea", invoker="bob"))
     pipeline.say(update_memory(memory, content="Likes rum"))
     feed = changes(pipeline)
-    assert texts(backwards(feed, ChangesWanted("acme", text="HAMBURG"))) == ["Lives in Hamburg"]
-    assert len(backwards(feed, ChangesWanted("acme", text="bob"))) == 2
-    assert texts(backwards(feed, ChangesWanted("acme", frozenset({"memory-updated"})))) == ["Likes rum"]
+    assert texts(backwards(feed, ChangeFilter("acme", text="HAMBURG"))) == ["Lives in Hamburg"]
+    assert len(backwards(feed, ChangeFilter("acme", text="bob"))) == 2
+    assert texts(backwards(feed, ChangeFilter("acme", frozenset({"memory-updated"})))) == ["Likes rum"]
 
 
 def test_who_follows_hears_of_erasures_whatever_he_looks_for() -> None:
@@ -139,7 +139,7 @@ def test_who_follows_hears_of_erasures_whatever_he_looks_for() -> None:
     memory = pipeline.say(add_memory("Lives in Hamburg"))
     start = str(len(pipeline.facts()))
     pipeline.say(add_memory("Likes tea"), erase("memory", memory))
-    told = [entry for _, entry in forwards(changes(pipeline), start, ChangesWanted("acme", text="Hamburg"))]
+    told = [entry for _, entry in forwards(changes(pipeline), start, ChangeFilter("acme", text="Hamburg"))]
     assert [(one["what"], one["stream"]) for one in told] == [("erased", f"acme/memory/{memory}")]
 
 

@@ -28,12 +28,12 @@ class Watched(MemoryStore):
         self.looks: asyncio.Queue[None] = asyncio.Queue()
         self.trouble: list[Exception] = []
 
-    async def reached(self, partition: int) -> Checkpoint | None:
+    async def read_checkpoint(self, partition: int) -> Checkpoint | None:
         """Tell of it, and raise the next trouble."""
         self.looks.put_nowait(None)
         if self.trouble:
             raise self.trouble.pop(0)
-        return await super().reached(partition)
+        return await super().read_checkpoint(partition)
 
     async def come(self, offset: int) -> None:
         """Show everything below a command offset."""

@@ -10,7 +10,7 @@ import pytest
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.qdrant_index.client import connect, ensure
-from mnemolog.runtime.distributed.qdrant import describe_collection, searching
+from mnemolog.runtime.distributed.qdrant import describe_collection, open_remote_search
 from mnemolog.runtime.settings.settings import Settings
 
 pytestmark = pytest.mark.unit
@@ -41,7 +41,7 @@ def test_a_collection_is_created_at_the_urls_port_with_its_shards_and_replicas(u
 
 def test_a_gateway_names_a_qdrant_that_is_down_and_stays_ready():
     async def run(port):
-        async with searching(Settings(model="hashing", qdrant=f"http://127.0.0.1:{port}")) as index:
+        async with open_remote_search(Settings(model="hashing", qdrant=f"http://127.0.0.1:{port}")) as index:
             while "Qdrant does not answer" not in index.behind():  # noqa: ASYNC110 -- a condition tells nobody
                 await asyncio.sleep(0.02)
             assert not index.trouble()

@@ -27,7 +27,7 @@ from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.hosting.balancing import Member, Share
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.sequencer import snapshot_file, snapshot_sqlite
-from mnemolog.workers.sequencer.snapshot_file import opened
+from mnemolog.workers.sequencer.snapshot_file import open_snapshot
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from tests import wishes
 from tests.doubles.log import MemoryLog
@@ -122,13 +122,13 @@ def test_a_sequencer_whose_disk_is_full_goes_on_and_saves_later(
 
     def full(file: Path) -> sqlite3.Connection:
         """Open a file that has room for its tables, and for nothing in them."""
-        files.append(opened(file))
+        files.append(open_snapshot(file))
         SqliteSnapshot(files[0], Settings().rules())
         (pages,) = files[0].execute("PRAGMA page_count").fetchone()
         files[0].execute(f"PRAGMA max_page_count={pages}")
         return files[0]
 
-    monkeypatch.setattr(snapshot_file, "opened", full)
+    monkeypatch.setattr(snapshot_file, "open_snapshot", full)
 
     async def story() -> int:
         async with sequenced(tmp_path) as (log, condition):
@@ -141,7 +141,7 @@ def test_a_sequencer_whose_disk_is_full_goes_on_and_saves_later(
         return await log.end(0)
 
     end = asyncio.run(story())
-    with closing(opened(tmp_path / "snapshots" / "0.db")) as database:
+    with closing(open_snapshot(tmp_path / "snapshots" / "0.db")) as database:
         assert SqliteSnapshot(database, Settings().rules()).start()[1] == end >= 600
 
 

@@ -18,10 +18,17 @@ from mnemolog.domain.aggregates.access import RevokeToken, TokenTarget
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.embedded.first_start import LOCAL, address, closed, found_at, wanted, welcome
-from mnemolog.runtime.embedded.log_loop import Embedded
+from mnemolog.runtime.embedded.first_start import (
+    LOCAL,
+    address,
+    found_at,
+    lacks_credentials,
+    needs_first_token,
+    welcome,
+)
+from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.http_server import told_when_ready
-from mnemolog.runtime.operator import accepted, envelope_of
+from mnemolog.runtime.operator import envelope_of, require_accepted
 from mnemolog.runtime.settings.settings import Settings
 from tests.unit.runtime.command_line import Run, facts
 
@@ -32,8 +39,8 @@ URL = "http://127.0.0.1:8095"
 def test_an_empty_folder_gets_one_token_and_never_another(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """It is printed with the address, in a line to paste, and the log knows it by its hash alone."""
     settings, folder = Settings(data=data), Folder(data)
-    assert wanted(settings, folder)
-    core = Embedded(folder, Rules())
+    assert needs_first_token(settings, folder)
+    core = LogLoop(folder, Rules())
     core.start()
     welcome(core, URL)
     core.stop()
@@ -42,7 +49,7 @@ def test_an_empty_folder_gets_one_token_and_never_another(data: Path, capsys: py
     (made,) = [fact for fact in facts(data) if fact.headers.get("ce_type") == "access.token-created.v1"]
     assert made.headers["tenant"] == "default"
     assert printed[1].encode() not in (made.value or b"")
-    assert not wanted(settings, folder)
+    assert not needs_first_token(settings, folder)
 
 
 def test_a_folder_that_a_program_has_filled_gets_one_for_what_is_there(
@@ -54,21 +61,21 @@ def test_a_folder_that_a_program_has_filled_gets_one_for_what_is_there(
         memory.add("Ann likes tea.", user="ann")
     settings = Settings(data=data)
     folder = Folder(data)
-    assert not wanted(settings, folder)
-    core = Embedded(folder, Rules())
+    assert not needs_first_token(settings, folder)
+    core = LogLoop(folder, Rules())
     core.start()
     queries = StoreQueries(core.store)
-    assert not asyncio.run(closed(Settings(data=data, no_auth=True), queries, folder))
-    assert asyncio.run(closed(settings, queries, folder))
+    assert not asyncio.run(lacks_credentials(Settings(data=data, no_auth=True), queries, folder))
+    assert asyncio.run(lacks_credentials(settings, queries, folder))
     welcome(core, URL, LOCAL)
     assert "for the tenant local" in capsys.readouterr().out
     [token] = asyncio.run(queries.all_tokens())
     assert token["tenant"] == LOCAL
-    assert not asyncio.run(closed(settings, queries, folder))
+    assert not asyncio.run(lacks_credentials(settings, queries, folder))
     revoked = RevokeToken(target=TokenTarget(token=token["id"]))
-    accepted(asyncio.run(core.submit(envelope_of(LOCAL, revoked))))
+    require_accepted(asyncio.run(core.submit(envelope_of(LOCAL, revoked))))
     assert not asyncio.run(queries.all_tokens())
-    assert not asyncio.run(closed(settings, queries, folder))
+    assert not asyncio.run(lacks_credentials(settings, queries, folder))
     core.stop()
 
 
@@ -76,7 +83,7 @@ def test_a_person_gets_a_line_that_works_as_it_is_printed(
     data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At a terminal; it keeps a first memory and finds it."""
-    core = Embedded(Folder(data), Rules())
+    core = LogLoop(Folder(data), Rules())
     core.start()
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     welcome(core, URL)
@@ -98,7 +105,7 @@ def test_whoever_lets_people_in_otherwise_gets_no_token(data: Path) -> None:
         Settings(data=data, oidc_issuer="https://id.example"),
         Settings(data=data, first_token=False),
     ):
-        assert not wanted(settings, folder)
+        assert not needs_first_token(settings, folder)
 
 
 def test_what_is_printed_names_the_server_that_runs(data: Path, run: Run) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from mnemolog.domain.values.records import CommandRecord
-from mnemolog.runtime.embedded.inbox import Inbox, Waiting
+from mnemolog.runtime.embedded.inbox import Inbox, PendingCommand
 
 pytestmark = pytest.mark.unit
 
@@ -21,12 +21,12 @@ def loop() -> Iterator[asyncio.AbstractEventLoop]:
     made.close()
 
 
-def command(loop: asyncio.AbstractEventLoop, name: str) -> Waiting:
+def command(loop: asyncio.AbstractEventLoop, name: str) -> PendingCommand:
     """Return a command on its way."""
-    return Waiting(CommandRecord("0", {"ce_id": name}, b"{}"), loop, None, loop.create_future())
+    return PendingCommand(CommandRecord("0", {"ce_id": name}, b"{}"), loop, None, loop.create_future())
 
 
-def names(taken: list[Waiting]) -> str:
+def names(taken: list[PendingCommand]) -> str:
     """Return the names of commands, one after the other."""
     return "".join(one.record.headers["ce_id"] for one in taken)
 

@@ -18,7 +18,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded import log_loop
-from mnemolog.runtime.embedded.log_loop import Embedded
+from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.process.clock import now
 from mnemolog.workers.log import sqlite
 from mnemolog.workers.log.sqlite import SqliteLog
@@ -36,7 +36,7 @@ class Server:
     def __init__(self, path: Path) -> None:
         """Start it."""
         self.folder, self.night = Folder(path), now() - DAY
-        self.core = Embedded(self.folder, Rules(), night=lambda _: self.night)
+        self.core = LogLoop(self.folder, Rules(), night=lambda _: self.night)
         self.core.start()
         self.said = 0
 
@@ -109,7 +109,7 @@ def test_a_server_stops_in_order_on_a_full_disk(server: Server, monkeypatch: pyt
         disk.setattr(SqliteLog, "cut_off", full)
         server.core.stop()
     assert server.core.failed is None
-    again = Embedded(server.folder, Rules())
+    again = LogLoop(server.folder, Rules())
     again.start()
     again.stop()
     assert again.failed is None

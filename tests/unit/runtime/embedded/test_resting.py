@@ -13,7 +13,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.runtime.data_folder import Folder, SequencingLock
 from mnemolog.runtime.embedded import log_loop
 from mnemolog.runtime.embedded.file_watcher import LockWatch
-from mnemolog.runtime.embedded.log_loop import Embedded
+from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.embedded.operator import LocalOperator
 from mnemolog.runtime.settings.settings import Settings
 from tests.waiting import until
@@ -29,7 +29,7 @@ def test_a_quiet_server_rests_until_an_operator_s_command_wakes_it(
     monkeypatch.setattr(log_loop, "_QUIET", 3_600.0)
     folder, rounds = Folder(tmp_path), 0
     with SequencingLock(folder):
-        core = Embedded(folder, Rules())
+        core = LogLoop(folder, Rules())
         once = core._round
 
         async def counted(arrived: object) -> None:

@@ -25,7 +25,7 @@ from mnemolog.extraction import backoff
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.embedded.log_loop import Embedded
+from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.extraction.endpoint import open_reader
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.extraction.extractor import SessionExtractor
@@ -43,7 +43,7 @@ class Story:
 
     def __init__(self, folder: Path, model: models.Model) -> None:
         """Open the folder."""
-        self.core = Embedded(Folder(folder), Rules())
+        self.core = LogLoop(Folder(folder), Rules())
         self.core.start()
         self.model = model
         self.queries = StoreQueries(self.core.store)

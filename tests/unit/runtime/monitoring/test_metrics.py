@@ -57,7 +57,7 @@ def shown(metrics: Metrics, roles: Sequence[LocalRole] = ()) -> str:
 def test_commands_are_counted_by_kind_and_what_became_of_them() -> None:
     """Accepted, repeated, rejected with a reason, dead letters; a type that does not exist is `unknown`."""
     metrics = Metrics()
-    metrics.committed(*batch(), 0.002)
+    metrics.record_commit(*batch(), 0.002)
     lines = shown(metrics).splitlines()
     assert 'mnemolog_commands_total{kind="memory.add-memory.v1",result="accepted"} 1.0' in lines
     assert 'mnemolog_commands_total{kind="memory.add-memory.v1",result="repeated"} 1.0' in lines
@@ -87,7 +87,7 @@ def test_the_page_shows_how_each_partition_stands() -> None:
         return 12
 
     works, waits, silent = PartitionHealth(0, erasing=3), PartitionHealth(1), PartitionHealth(2)
-    works.took()
+    works.report_caught_up()
     works.works(10)
     waits.waits("Redis is away")
     silent.works(4)
@@ -107,10 +107,10 @@ def test_a_lag_is_how_old_what_is_shown_is(monkeypatch: pytest.MonkeyPatch) -> N
     assert PartitionHealth(0).behind is None
     condition = PartitionHealth(0)
     monkeypatch.setattr("time.time", lambda: 1_000.0)
-    condition.took()
+    condition.report_caught_up()
     monkeypatch.setattr("time.time", lambda: 1_005.0)
     assert condition.behind == 5.0
-    condition.took(newest=400_000_000)
+    condition.report_caught_up(newest=400_000_000)
     assert condition.behind == 605.0
-    condition.took(newest=2_000_000_000)  # another machine's clock is ahead
+    condition.report_caught_up(newest=2_000_000_000)  # another machine's clock is ahead
     assert condition.behind == 0.0

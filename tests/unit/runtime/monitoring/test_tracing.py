@@ -13,7 +13,7 @@ from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.runtime.monitoring.instrumentation import Watch
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.monitoring.tracing import Off, Otel, tracing
+from mnemolog.runtime.monitoring.tracing import Off, Otel, create_tracing
 from mnemolog.runtime.settings.settings import BadConfiguration
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.state import State
@@ -56,7 +56,7 @@ def watch(spans: InMemorySpanExporter) -> Watch:
 )
 def test_nothing_is_traced_unless_it_is_asked_for(environment: dict[str, str]) -> None:
     """Neither without variables nor against them."""
-    assert isinstance(tracing("gateway", environment), Off)
+    assert isinstance(create_tracing("gateway", environment), Off)
 
 
 @pytest.mark.parametrize(
@@ -70,13 +70,13 @@ def test_nothing_is_traced_unless_it_is_asked_for(environment: dict[str, str]) -
 def test_what_cannot_be_had_is_refused_by_name(environment: dict[str, str]) -> None:
     """With the variable, at the start."""
     with pytest.raises(BadConfiguration, match="OTEL_TRACES_EXPORTER must be"):
-        tracing("gateway", environment)
+        create_tracing("gateway", environment)
 
 
 def test_a_request_continues_the_caller_s_trace(watch: Watch, spans: InMemorySpanExporter) -> None:
     """Its span is a child of the caller's, named by the route; what it causes carries the span's own traceparent."""
-    request = watch.begun(CALLER, traced=True)
-    request.answered("POST", "/v1/memories", 201, "the-command")
+    request = watch.start_request(CALLER, traced=True)
+    request.record_response("POST", "/v1/memories", 201, "the-command")
     (span,) = spans.get_finished_spans()
     assert span.name == "POST /v1/memories"
     assert span.parent is not None
@@ -93,7 +93,7 @@ def test_a_request_continues_the_caller_s_trace(watch: Watch, spans: InMemorySpa
 @pytest.mark.parametrize("brought", ["", "00-" + "0" * 32 + "-b7ad6b7169203331-01", SECRET])
 def test_without_a_caller_s_trace_a_request_begins_one(watch: Watch, spans: InMemorySpanExporter, brought: str) -> None:
     """What is no traceparent counts as none."""
-    watch.begun(brought, traced=True).answered("GET", "/v1/memories", 200, "")
+    watch.start_request(brought, traced=True).record_response("GET", "/v1/memories", 200, "")
     assert spans.get_finished_spans()[0].parent is None
 
 
@@ -108,8 +108,8 @@ def test_a_command_is_followed_from_its_decision_to_the_projection(watch: Watch,
     ]
     transaction = Sequencer(State(MemorySnapshot(bytes(32))), Rules()).sequence(taken)
     assert [fact.headers.get("traceparent") for fact in transaction.facts] == [CALLER, None, None]
-    watch.committed(PartitionHealth(3), taken, transaction, 0.5)
-    watch.applied("projector", PartitionHealth(3), transaction.facts, 0.25)
+    watch.record_commit(PartitionHealth(3), taken, transaction, 0.5)
+    watch.record_batch("projector", PartitionHealth(3), transaction.facts, 0.25)
     decided, projected = spans.get_finished_spans()
     assert (decided.name, projected.name) == ("decide memory.add-memory.v1", "projector memory.memory-added.v1")
     for span in (decided, projected):

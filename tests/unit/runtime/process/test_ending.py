@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from mnemolog.runtime.process.threads import ended
+from mnemolog.runtime.process.threads import join_thread
 from tests.waiting import until
 
 pytestmark = pytest.mark.unit
@@ -20,8 +20,8 @@ def test_what_takes_more_than_a_moment_to_stop_is_named(caplog: pytest.LogCaptur
     quick.start()
     slow.start()
     with caplog.at_level(logging.INFO):
-        ended(quick, "nothing")
-        waiting = threading.Thread(target=ended, args=(slow, "the tide"))
+        join_thread(quick, "nothing")
+        waiting = threading.Thread(target=join_thread, args=(slow, "the tide"))
         waiting.start()
         until(lambda: "waiting for the tide" in caplog.text)
         tide.set()

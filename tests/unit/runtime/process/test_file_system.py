@@ -11,7 +11,7 @@ import pytest
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime import data_folder
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.process.file_system import networked
+from mnemolog.runtime.process.file_system import detect_network_type
 
 pytestmark = pytest.mark.unit
 
@@ -26,8 +26,8 @@ def test_the_kind_of_a_folders_file_system_is_found(tmp_path: Path, kind: str, f
     here = f"36 35 {os.major(device)}:{os.minor(device)} / /data rw,noatime master:1 - {kind} host:/export rw"
     mounts = tmp_path / "mountinfo"
     mounts.write_text(f"22 1 0:99999 / /other rw - nfs host:/ rw\n{here}\n")
-    assert networked(tmp_path, mounts) == found
-    assert not networked(tmp_path, tmp_path / "nowhere")
+    assert detect_network_type(tmp_path, mounts) == found
+    assert not detect_network_type(tmp_path, tmp_path / "nowhere")
 
 
 def test_no_log_is_begun_on_a_network_file_system(
@@ -35,10 +35,10 @@ def test_no_log_is_begun_on_a_network_file_system(
 ) -> None:
     """One that is there goes on, as it did before, and the log of the server says what may happen."""
     with monkeypatch.context() as away:
-        away.setattr(data_folder, "networked", lambda _: "nfs4")
+        away.setattr(data_folder, "detect_network_type", lambda _: "nfs4")
         with pytest.raises(Unavailable, match=r"network file system \(nfs4\).*choose a folder on a local disk"):
             Folder(tmp_path).log()
     asyncio.run(Folder(tmp_path).log().close())
-    monkeypatch.setattr(data_folder, "networked", lambda _: "nfs4")
+    monkeypatch.setattr(data_folder, "detect_network_type", lambda _: "nfs4")
     asyncio.run(Folder(tmp_path).log().close())
     assert "a second machine" in caplog.text

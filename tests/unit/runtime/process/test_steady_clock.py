@@ -16,7 +16,7 @@ from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.runtime import data_folder as folders
 from mnemolog.runtime.data_folder import Folder, check_clock
 from mnemolog.runtime.process import clock
-from mnemolog.runtime.process.clock import SteadyClock, compared
+from mnemolog.runtime.process.clock import SteadyClock, check_clock_against_log
 from tests import wishes
 
 pytestmark = pytest.mark.unit
@@ -28,7 +28,7 @@ def test_a_leap_is_reported_and_not_followed(monkeypatch: pytest.MonkeyPatch, ca
     """Ahead or back; what is less than a day is set right, and time runs on meanwhile."""
     shown, running = [NOON], [0]
     monkeypatch.setattr(clock.time, "time_ns", lambda: shown[0] * 1_000)
-    monkeypatch.setattr(clock, "_running", lambda: running[0])
+    monkeypatch.setattr(clock, "_read_uptime", lambda: running[0])
     steady = SteadyClock()
     for leap in (YEAR, -YEAR):
         shown[0] += leap
@@ -46,9 +46,14 @@ def test_a_leap_is_reported_and_not_followed(monkeypatch: pytest.MonkeyPatch, ca
 
 def test_a_clock_is_compared_with_the_log() -> None:
     """Far behind its last entry, or far ahead of it; an empty log says nothing."""
-    assert "the log has gone ahead" in compared(NOON, NOON + YEAR)
-    assert "if it is ahead" in compared(NOON + YEAR, NOON)
-    assert compared(NOON, 0) == compared(NOON, NOON - 10 * DAY) == compared(NOON, NOON + 3_600 * SECOND) == ""
+    assert "the log has gone ahead" in check_clock_against_log(NOON, NOON + YEAR)
+    assert "if it is ahead" in check_clock_against_log(NOON + YEAR, NOON)
+    assert (
+        check_clock_against_log(NOON, 0)
+        == check_clock_against_log(NOON, NOON - 10 * DAY)
+        == check_clock_against_log(NOON, NOON + 3_600 * SECOND)
+        == ""
+    )
 
 
 def test_a_log_that_has_gone_ahead_comes_back(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,13 +20,13 @@ def test_what_has_been_reached_is_answered_at_once() -> None:
     progress.advance(3)
     assert progress.at == 5
     for target in (0, 5):
-        assert asyncio.run(progress.reached(target, 0))
+        assert asyncio.run(progress.wait_for(target, 0))
 
 
 def test_what_takes_too_long_is_false_and_leaves_nobody_behind() -> None:
     """The waiter is gone from the list."""
     progress = Watermark()
-    assert not asyncio.run(progress.reached(1, 0.01))
+    assert not asyncio.run(progress.wait_for(1, 0.01))
     assert progress._waiters == []
     progress.advance(1)
 
@@ -36,7 +36,7 @@ def test_waiters_are_woken_from_another_thread() -> None:
     progress = Watermark()
 
     async def told() -> None:
-        waiting = [(n, asyncio.create_task(progress.reached(n, 60))) for n in (3, 1, 2, 1)]
+        waiting = [(n, asyncio.create_task(progress.wait_for(n, 60))) for n in (3, 1, 2, 1)]
         await asyncio.sleep(0)
         assert len(progress._waiters) == len(waiting)
         for at in (1, 2, 3):
@@ -52,7 +52,7 @@ def test_a_waiter_whose_loop_has_ended_disturbs_nobody() -> None:
     """Its loop is closed when its turn comes: the next ones are woken all the same."""
     progress = Watermark()
     loop = asyncio.new_event_loop()
-    task = loop.create_task(progress.reached(1, 60))
+    task = loop.create_task(progress.wait_for(1, 60))
     loop.run_until_complete(asyncio.sleep(0))
     waiting = list(progress._waiters)
     task.cancel()
@@ -62,7 +62,7 @@ def test_a_waiter_whose_loop_has_ended_disturbs_nobody() -> None:
 
     async def told() -> bool:
         threading.Timer(0.02, progress.advance, [1]).start()
-        return await progress.reached(1, 5)
+        return await progress.wait_for(1, 5)
 
     assert asyncio.run(told())
 
@@ -72,7 +72,7 @@ def test_a_cancelled_waiter_is_forgotten() -> None:
     progress = Watermark()
 
     async def told() -> None:
-        task = asyncio.create_task(progress.reached(1, 60))
+        task = asyncio.create_task(progress.wait_for(1, 60))
         await asyncio.sleep(0)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)

@@ -14,13 +14,13 @@ import pytest
 
 from mnemolog.audit.log_reader import Facts
 from mnemolog.audit.transfer import erasure_list
-from mnemolog.audit.transfer.erasure_list import ErasureRecord, Line, returned
+from mnemolog.audit.transfer.erasure_list import ErasureRecord, Line, find_returned
 from mnemolog.domain.codec import link_of
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import audited, operator
+from mnemolog.runtime.deployment import open_audit_log, operator
 from mnemolog.runtime.retention.erasure_list import apply
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.retention.eraser import proposals
@@ -131,7 +131,7 @@ def test_guarantee_7_a_list_names_what_is_taken_while_it_is_written(asked: int, 
 
     async def found() -> set[ErasureRecord]:
         await erasure_list.write(log, 1, tmp_path / "list", to_text(NOON))
-        return (await returned(copy, 1, erasure_list.read(tmp_path / "list"))).things
+        return (await find_returned(copy, 1, erasure_list.read(tmp_path / "list"))).things
 
     things = Counter((thing.how, kind_of(thing.stream)) for thing in asyncio.run(found()))
     assert things == {("erased", "memory"): 2, ("erased", "group"): 1, ("erased", "session"): 1, ("erased", "owner"): 1}
@@ -152,16 +152,16 @@ def test_guarantee_7_a_list_takes_what_was_erased_later_and_nothing_else(seed: i
 
     async def applied() -> None:
         settings = Settings(data=tmp_path)
-        async with audited(settings) as here:
+        async with open_audit_log(settings) as here:
             await erasure_list.write(here.log, 1, tmp_path / "list", to_text(2 * 10**15))
             last = await _there(here.log)
         known = erasure_list.read(tmp_path / "list")
         settings = replace(settings, data=copy.parent)
-        async with audited(settings) as here, operator(settings) as held:
+        async with open_audit_log(settings) as here, operator(settings) as held:
             before = await _there(here.log)
             assert await apply(here, held, known, lambda *_: None)
             after = await _there(here.log)
-            left = await returned(here.log, 1, known)
+            left = await find_returned(here.log, 1, known)
         assert not {thing for thing in left.things if thing.how == "erased"}
         erased = {link for link, line in known.links.items() if line.how == "erased"}
         assert before & erased, "nothing was erased after the copy: choose another seed"

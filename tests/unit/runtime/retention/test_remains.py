@@ -33,7 +33,7 @@ def told(place: WaitingPlace) -> NotPurged:
 def test_what_is_hidden_is_told_with_the_age_of_the_oldest() -> None:
     """Of every partition; nothing where nothing is hidden."""
     line = Pipeline(4)
-    asked = remains.hidden(StoreDue(line.store, 4), lambda: line.now)
+    asked = remains.make_hidden_check(StoreDue(line.store, 4), lambda: line.now)
     assert told(asked) == NotPurged("hidden", 0, None)
     spaces = [line.say(wishes.create_space(f"u{n}")) for n in range(4)]
     line.say(wishes.delete_space(spaces[0], "u0"))

@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 
 from mnemolog.domain.codec import decode_fact
-from mnemolog.domain.ports.usage import HOUR, Usage, UsageRecord, UsageScope, UsageWanted, slot_of_scope
+from mnemolog.domain.ports.usage import HOUR, Usage, UsageFilter, UsageRecord, UsageScope, slot_of_scope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention import usage_log as module
-from mnemolog.runtime.retention.usage_log import Flushing, FollowedOffsets, UsageErasing
+from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser, UsageFlusher
 from mnemolog.service.read_counter import Recorder
 from tests import wishes
 from tests.doubles.usage import MemoryUsage
@@ -164,9 +164,9 @@ class Followed:
         self.places = FollowedOffsets(tmp_path / "places")
         self.now = 0
 
-    def erasing(self) -> UsageErasing:
+    def erasing(self) -> UsageEraser:
         """Return a follower, as another process would have it."""
-        return UsageErasing(self.line.log, self.usage, self.places, clock=lambda: self.now)
+        return UsageEraser(self.line.log, self.usage, self.places, clock=lambda: self.now)
 
     def erase(self) -> int:
         """Erase the owner and return when that was."""
@@ -176,7 +176,7 @@ class Followed:
 
     async def count(self, **wanted: Any) -> int:
         """Return how many records there are."""
-        return await self.usage.count(UsageWanted(**wanted))
+        return await self.usage.count(UsageFilter(**wanted))
 
 
 def test_what_another_gateway_writes_again_is_removed_again(tmp_path: Path) -> None:
@@ -288,8 +288,8 @@ def test_a_usage_log_that_hangs_does_not_hold_up_the_end(monkeypatch: pytest.Mon
         yield Hanging()
 
     async def story() -> None:
-        flushing = Flushing(recorder, opened, pause=3_600)
-        recorder.used("acme", "client/a", "read", ANN, 1)
+        flushing = UsageFlusher(recorder, opened, pause=3_600)
+        recorder.record_read("acme", "client/a", "read", ANN, 1)
         running = asyncio.create_task(flushing.run())
         await flushing.stop()
         async with asyncio.timeout(30):
@@ -308,15 +308,15 @@ def test_what_cannot_be_written_now_is_written_later() -> None:
         yield usage
 
     async def story() -> Usage:
-        flushing = Flushing(recorder, opened, pause=0.001)
-        recorder.used("acme", "client/a", "read", ANN, 1)
+        flushing = UsageFlusher(recorder, opened, pause=0.001)
+        recorder.record_read("acme", "client/a", "read", ANN, 1)
         running = asyncio.create_task(flushing.run())
         await usage.written.wait()
-        recorder.used("acme", "client/a", "list", ANN, 1)
+        recorder.record_read("acme", "client/a", "list", ANN, 1)
         await flushing.stop()
         await running
         return usage
 
     asyncio.run(story())
-    assert asyncio.run(usage.count(UsageWanted())) == 2
+    assert asyncio.run(usage.count(UsageFilter())) == 2
     assert recorder.dropped == 0

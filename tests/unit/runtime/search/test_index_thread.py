@@ -17,7 +17,7 @@ from mnemolog.domain.ports.storage import Embedder, Log, Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.edge_index import index as vectors_edge
 from mnemolog.projections.edge_index import migration
-from mnemolog.projections.edge_index.folder import SHARD, held
+from mnemolog.projections.edge_index.folder import SHARD, lock_folder
 from mnemolog.projections.embedding.batching import LOT, cores
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.stores.sqlite import SqliteStore
@@ -25,8 +25,8 @@ from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.process.watermark import Watermark
 from mnemolog.runtime.search import index_thread
-from mnemolog.runtime.search.index_thread import Begun, Indexing, IndexLag, index_in, kept_in
-from mnemolog.runtime.search.model import Loading
+from mnemolog.runtime.search.index_thread import Begun, IndexLag, IndexThread, index_in, kept_in
+from mnemolog.runtime.search.model import LazyIndex
 from mnemolog.runtime.settings.settings import Settings
 from tests.unit.runtime.command_line import Run, bring, facts
 from tests.waiting import until
@@ -47,7 +47,7 @@ def test_one_core_is_left_to_writers_while_they_write(
     """A core embeds sixteen texts at a time; whether somebody has written since is asked before each lot."""
     monkeypatch.setattr(index_thread, "cores", lambda: here)
     projected = Watermark()
-    some = Indexing(never, Loading(never, never), projected=projected)
+    some = IndexThread(never, LazyIndex(never, never), projected=projected)
     projected.advance(7)
     assert [some._texts(), some._texts(), some._texts()] == [beside_writers, alone, alone]
     projected.advance(9)
@@ -56,7 +56,7 @@ def test_one_core_is_left_to_writers_while_they_write(
 
 def test_where_nobody_writes_in_this_process_all_cores_index() -> None:
     """A gateway beside workers has only its index to fill."""
-    assert Indexing(never, Loading(never, never))._texts() == 2 * LOT * cores()
+    assert IndexThread(never, LazyIndex(never, never))._texts() == 2 * LOT * cores()
 
 
 def test_an_index_that_stays_behind_is_told_of_until_it_has_caught_up(
@@ -83,9 +83,9 @@ async def nothing(log: Log, store: Store, partition: int) -> None:
 
 
 @pytest.fixture
-def begin(data: Path) -> Iterator[Callable[..., Indexing]]:
+def begin(data: Path) -> Iterator[Callable[..., IndexThread]]:
     """Return what begins to index the folder, until the end of the test."""
-    begun: list[Indexing] = []
+    begun: list[IndexThread] = []
 
     @asynccontextmanager
     async def followed() -> AsyncIterator[tuple[Log, Store]]:
@@ -94,9 +94,9 @@ def begin(data: Path) -> Iterator[Callable[..., Indexing]]:
         await store.close()
         await log.close()
 
-    def begin(prepared: Begun = nothing, loading: Loading | None = None) -> Indexing:
+    def begin(prepared: Begun = nothing, loading: LazyIndex | None = None) -> IndexThread:
         loading = loading or kept_in(Folder(data), Settings(model="hashing"))
-        begun.append(Indexing(followed, loading, begun=prepared))
+        begun.append(IndexThread(followed, loading, begun=prepared))
         begun[-1].start()
         return begun[-1]
 
@@ -119,7 +119,7 @@ def erased(run: Run, data: Path, memory: str) -> None:
     run("clients", "create", "--tenant", "acme")
 
 
-def found(index: Indexing) -> set[str]:
+def found(index: IndexThread) -> set[str]:
     """Return all memories that searches find."""
     (query,) = index.loading.embed(["one"])
     return {hit.id for hit in asyncio.run(index.loading.search(Scope("acme", "bot", "ann"), query, 50))}
@@ -128,7 +128,7 @@ def found(index: Indexing) -> set[str]:
 def test_an_index_whose_engine_has_failed_is_opened_again(
     run: Run,
     data: Path,
-    begin: Callable[..., Indexing],
+    begin: Callable[..., IndexThread],
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -149,7 +149,7 @@ def test_an_index_whose_engine_has_failed_is_opened_again(
     until(lambda: not some.trouble() and found(some) == {three} and not soiled.exists())
 
 
-def test_an_index_that_is_lost_has_come_nowhere(run: Run, data: Path, begin: Callable[..., Indexing]) -> None:
+def test_an_index_that_is_lost_has_come_nowhere(run: Run, data: Path, begin: Callable[..., IndexThread]) -> None:
     """A new one is waited for until it is filled: no search is answered by how far the old one had come."""
 
     class Failing(MemoryVectors):
@@ -171,12 +171,12 @@ def test_an_index_that_is_lost_has_come_nowhere(run: Run, data: Path, begin: Cal
         return Failing(embedder.dimension)
 
     def indexed() -> bool:
-        return asyncio.run(some.indexed(0, newest, 0))
+        return asyncio.run(some.wait_indexed(0, newest, 0))
 
     failing = threading.Event()
     left = kept(run, data)
     newest = facts(data)[-1].offset
-    some = begin(loading=Loading(HashingEmbedder, opened))
+    some = begin(loading=LazyIndex(HashingEmbedder, opened))
     until(indexed)
     failing.set()
     until(lambda: not indexed())
@@ -186,7 +186,7 @@ def test_an_index_that_is_lost_has_come_nowhere(run: Run, data: Path, begin: Cal
 
 
 def test_whatever_ends_the_indexing_of_a_partition_it_is_begun_again(
-    run: Run, data: Path, begin: Callable[..., Indexing], caplog: pytest.LogCaptureFixture
+    run: Run, data: Path, begin: Callable[..., IndexThread], caplog: pytest.LogCaptureFixture
 ) -> None:
     """Also what is no Exception in Python, as a panic of the engine is; meanwhile readiness has the reason."""
 
@@ -206,10 +206,10 @@ def test_whatever_ends_the_indexing_of_a_partition_it_is_begun_again(
     assert caplog.text.count("trying again") == 2
 
 
-def test_an_index_that_is_open_elsewhere_is_waited_for(run: Run, data: Path, begin: Callable[..., Indexing]) -> None:
+def test_an_index_that_is_open_elsewhere_is_waited_for(run: Run, data: Path, begin: Callable[..., IndexThread]) -> None:
     """An audit that reads it while a server starts costs that server its searches for so long, and no longer."""
     left = kept(run, data)
-    with held(data / "vectors"):
+    with lock_folder(data / "vectors"):
         some = begin()
         until(lambda: "open in another process" in some.trouble().get("search", ""))
     until(lambda: not some.trouble() and found(some) == {left})
@@ -217,7 +217,7 @@ def test_an_index_that_is_open_elsewhere_is_waited_for(run: Run, data: Path, beg
 
 @pytest.mark.parametrize("during", ["model", "index"])
 def test_an_index_that_is_stopped_while_it_is_loaded_can_be_opened_again(
-    run: Run, data: Path, begin: Callable[..., Indexing], during: str
+    run: Run, data: Path, begin: Callable[..., IndexThread], during: str
 ) -> None:
     """By a program that opens its folder twice, one time after the other."""
     left = kept(run, data)
@@ -229,7 +229,7 @@ def test_an_index_that_is_stopped_while_it_is_loaded_can_be_opened_again(
             goes_on.wait(30)
         return result
 
-    loading = Loading(
+    loading = LazyIndex(
         lambda: slowly("model", HashingEmbedder()), lambda model: slowly("index", index_in(Folder(data), model))
     )
     first = begin(loading=loading)

@@ -11,7 +11,7 @@ from mnemolog.domain.ports.storage import Embedder, Scope, Vectors
 from mnemolog.domain.values.errors import Unready
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.vectors.memory import MemoryVectors
-from mnemolog.runtime.search.model import Loading, WaitingEmbedder
+from mnemolog.runtime.search.model import LazyIndex, WaitingEmbedder
 
 pytestmark = pytest.mark.unit
 
@@ -30,14 +30,14 @@ def damaged(_: Embedder) -> Vectors:
 
 def test_who_searches_hears_of_no_file_of_the_server() -> None:
     """A tenant is told that the model is being loaded, or cannot be; what has failed is for who runs the server."""
-    loading = Loading(fails, damaged)
+    loading = LazyIndex(fails, damaged)
     with pytest.raises(Unready, match="is still being loaded"):
         loading.embed(["tea"])
     loading.load()
     with pytest.raises(Unready, match="cannot be loaded") as refused:
         loading.embed(["tea"])
     assert "/srv" not in str(refused.value)
-    loading = Loading(HashingEmbedder, damaged)
+    loading = LazyIndex(HashingEmbedder, damaged)
     loading.load()
     with pytest.raises(Unready, match="cannot be loaded") as refused:
         asyncio.run(loading.search(Scope("acme", "bot", "ann"), [0.0], 1))
@@ -53,7 +53,7 @@ def test_a_query_waits_for_the_model_as_long_as_it_may() -> None:
         may.wait()
         return HashingEmbedder()
 
-    loading = Loading(load, lambda _: MemoryVectors(HashingEmbedder.dimension))
+    loading = LazyIndex(load, lambda _: MemoryVectors(HashingEmbedder.dimension))
     with pytest.raises(Unready):
         WaitingEmbedder(loading, 0).embed(["early"])
     thread = threading.Thread(target=loading.load)

@@ -18,8 +18,8 @@ from mnemolog.projections.edge_index.migration import beside, drop_forgotten
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.monitoring.metrics import Metrics
-from mnemolog.runtime.retention.loop import Retaining, RetentionPorts, retaining
-from mnemolog.runtime.settings.nightly import Done, Nightly
+from mnemolog.runtime.retention.loop import RetentionLoop, RetentionPorts, build_retention_loop
+from mnemolog.runtime.settings.nightly import LastRunFile, Nightly
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.retention.sweeper import RetentionReport
 
@@ -82,7 +82,7 @@ def lived(retention: Any, folder: Path, *times: int) -> Metrics:
     """Let the loop look at each of these times, once, then stop it; return what it counted."""
     metrics = Metrics()
     moments = iter([t for t in times for _ in range(2)])
-    loop: list[Retaining] = []
+    loop: list[RetentionLoop] = []
 
     def clock() -> int:
         try:
@@ -92,8 +92,8 @@ def lived(retention: Any, folder: Path, *times: int) -> Metrics:
             return times[-1]
 
     async def live() -> None:
-        done = Done(folder / "last-sweep")
-        loop.append(Retaining(retention, Nightly("02:00", "UTC"), done, clock, metrics, pause=0))
+        done = LastRunFile(folder / "last-sweep")
+        loop.append(RetentionLoop(retention, Nightly("02:00", "UTC"), done, clock, metrics, pause=0))
         await loop[0].run()
 
     asyncio.run(live())
@@ -109,7 +109,7 @@ def test_the_first_start_waits_for_the_next_night(tmp_path: Path) -> None:
 
 def test_each_night_is_swept_once_also_when_it_was_missed(tmp_path: Path) -> None:
     """As of the time that it was to be, by whoever starts next."""
-    Done(tmp_path / "last-sweep").write(NOON - 10 * SECOND)
+    LastRunFile(tmp_path / "last-sweep").write(NOON - 10 * SECOND)
     retention = Recorded()
     night = from_text("2026-11-22T02:00:00Z")
     lived(retention, tmp_path, NOON, night + SECOND, night + 2 * SECOND)
@@ -117,13 +117,13 @@ def test_each_night_is_swept_once_also_when_it_was_missed(tmp_path: Path) -> Non
     again = Recorded()
     lived(again, tmp_path, night + 3 * DAY, night + 3 * DAY + SECOND)
     assert again.sweeps == [night + 3 * DAY]
-    assert Done(tmp_path / "last-sweep").read() == night + 3 * DAY
+    assert LastRunFile(tmp_path / "last-sweep").read() == night + 3 * DAY
 
 
 def test_a_clock_that_was_once_in_the_future_stops_no_later_night(tmp_path: Path) -> None:
     """The sweep of a wrong moment is noted, and with the right time the nights go on."""
     retention = Recorded()
-    Done(tmp_path / "last-sweep").write(NOON)
+    LastRunFile(tmp_path / "last-sweep").write(NOON)
     lived(retention, tmp_path, NOON + 3_650 * DAY, NOON + DAY, NOON + DAY + SECOND, NOON + 2 * DAY)
     assert retention.sweeps[1:] == [from_text("2026-11-22T02:00:00Z"), from_text("2026-11-23T02:00:00Z")]
 
@@ -138,7 +138,7 @@ def test_what_is_away_is_waited_for(tmp_path: Path) -> None:
 
 def test_a_full_disk_is_waited_for(tmp_path: Path) -> None:
     """While the night's mark cannot be written, the loop goes on and sweeps again; with room again it is written."""
-    done, in_the_way = Done(tmp_path / "last-sweep"), tmp_path / "last-sweep.new"
+    done, in_the_way = LastRunFile(tmp_path / "last-sweep"), tmp_path / "last-sweep.new"
     done.write(NOON - DAY)
     in_the_way.mkdir()  # an OSError, as a full disk is one
 
@@ -169,12 +169,12 @@ def test_a_disk_that_is_full_at_the_first_start_sweeps_nothing(tmp_path: Path) -
     lived(retention, tmp_path, *[NOON] * 4)
     assert retention.ticks >= 4
     assert retention.sweeps == []
-    assert Done(tmp_path / "last-sweep").read() == from_text("2026-11-21T02:00:00Z")
+    assert LastRunFile(tmp_path / "last-sweep").read() == from_text("2026-11-21T02:00:00Z")
 
 
 def test_runs_are_counted(tmp_path: Path) -> None:
     """What was done, what was proposed, what failed, and as of when the last sweep was."""
-    Done(tmp_path / "last-sweep").write(NOON - 10 * SECOND)
+    LastRunFile(tmp_path / "last-sweep").write(NOON - 10 * SECOND)
     retention, night = Recorded(), from_text("2026-11-22T02:00:00Z")
     retention.away = 1
     value = lived(retention, tmp_path, NOON, night + SECOND, night + 2 * SECOND).registry.get_sample_value
@@ -191,7 +191,7 @@ def test_guarantee_7_a_vector_index_that_nobody_took_over_goes_at_night(tmp_path
     left = beside(folder.vectors, Identity("other@1", 2))
     left.mkdir()
     os.utime(left, (0, 0))
-    Done(tmp_path / "last-sweep").write(NOON - 2 * DAY)
+    LastRunFile(tmp_path / "last-sweep").write(NOON - 2 * DAY)
     store = SqliteStore(folder.connection)
 
     async def night() -> None:
@@ -201,7 +201,7 @@ def test_guarantee_7_a_vector_index_that_nobody_took_over_goes_at_night(tmp_path
             folder.usage(),
             tidy=partial(drop_forgotten, folder.vectors),
         )
-        await retaining(Settings(data=tmp_path), held, lambda: NOON, Metrics())._look()
+        await build_retention_loop(Settings(data=tmp_path), held, lambda: NOON, Metrics())._look()
         await held.usage.close()
         await store.close()
 

@@ -13,7 +13,7 @@ import pytest
 from mnemolog.cli.main import main
 from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.runtime.settings.loading import load
-from mnemolog.runtime.settings.reference import described
+from mnemolog.runtime.settings.reference import describe_settings
 from mnemolog.runtime.settings.settings import SECRETS, BadConfiguration, Settings
 from tests.certificates import Authority
 
@@ -138,8 +138,8 @@ def test_no_auth_is_refused_on_an_address_that_others_reach() -> None:
 def test_every_setting_is_described_with_its_variable_value_and_meaning() -> None:
     """As text for a person and as JSON for a program."""
     settings = Settings(port=4711)
-    text = described(settings, as_json=False)
-    values: dict[str, Any] = json.loads(described(settings, as_json=True))
+    text = describe_settings(settings, as_json=False)
+    values: dict[str, Any] = json.loads(describe_settings(settings, as_json=True))
     for known in fields(Settings):
         assert f"MNEMOLOG_{known.name.upper()}" in text
         assert known.name in values
@@ -150,7 +150,11 @@ def test_every_setting_is_described_with_its_variable_value_and_meaning() -> Non
 def test_a_key_is_shown_nowhere() -> None:
     """Not in what the settings are described as, and not where they are printed."""
     settings = Settings(qdrant_key="s3cret", token_key="5e" * 32)
-    for shown in (described(settings, as_json=False), described(settings, as_json=True), repr(settings)):
+    for shown in (
+        describe_settings(settings, as_json=False),
+        describe_settings(settings, as_json=True),
+        repr(settings),
+    ):
         assert "s3cret" not in shown
         assert "5e5e" not in shown
 
@@ -211,7 +215,7 @@ def test_a_password_in_a_url_is_masked() -> None:
     settings = Settings(
         redis="rediss://mnemolog:s3cret@redis:6380/0", audit_also="https://a:s3cret@b/x, kafka://k:9092/t"
     )
-    for shown in (described(settings, as_json=False), described(settings, as_json=True)):
+    for shown in (describe_settings(settings, as_json=False), describe_settings(settings, as_json=True)):
         assert "s3cret" not in shown
         assert "rediss://mnemolog:***@redis:6380/0" in shown
         assert "kafka://k:9092/t" in shown
@@ -365,8 +369,8 @@ def test_no_complaint_repeats_a_secret(variable: str, value: str, monkeypatch: p
 def test_a_tenant_s_requests_have_a_limit_that_nobody_meets_by_himself() -> None:
     """It is there without being asked for, and lets a thousand requests at once pass."""
     limits = Limits(Settings().tenant_rate, Settings().tenant_burst)
-    assert not any(limits.refused("acme", 0) for _ in range(1_000))
-    assert any(limits.refused("acme", 0) for _ in range(10_000))
+    assert not any(limits.throttle_request("acme", 0) for _ in range(1_000))
+    assert any(limits.throttle_request("acme", 0) for _ in range(10_000))
 
 
 def test_a_certificate_with_a_byte_order_mark_is_refused_by_that_name(tmp_path: Path) -> None:

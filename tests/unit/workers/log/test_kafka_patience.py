@@ -42,6 +42,6 @@ def test_later_clients_know_all_brokers_of_a_cluster_of_which_one_was_named(monk
     )
     named = Cluster("a.example:9092")
     assert named.known == ["a.example:9092"]
-    asyncio.run(named.started(client))
+    asyncio.run(named.start_client(client))
     assert Cluster("a.example:9092").known == ["a.example:9092", "b.example:9092", "[::1]:9092"]
     assert Cluster("other.example:9092").known == ["other.example:9092"]

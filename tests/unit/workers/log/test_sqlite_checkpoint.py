@@ -54,9 +54,9 @@ def test_what_was_committed_comes_into_the_file_and_no_commit_does_it(
     try:
         for text in ("first", "second"):
             database.execute("INSERT INTO said VALUES (?)", (text,))
-            folding.committed(ENOUGH - 1)
+            folding.record_commit(ENOUGH - 1)
             assert not holds(path, text)
-            folding.committed(1)
+            folding.record_commit(1)
             until(lambda text=text: holds(path, text))  # type: ignore[misc]
     finally:
         folding.stop()
@@ -92,7 +92,7 @@ def test_no_sqlite_with_the_bug_folds_while_somebody_writes(path: Path, database
         database.execute("INSERT INTO said VALUES ('first')")
         with closing(connect(path, durable=False)) as writer:
             writer.execute("BEGIN IMMEDIATE")
-            folding.committed(ENOUGH)
+            folding.record_commit(ENOUGH)
             assert asked.wait(60)
             assert not holds(path, "first")
             writer.execute("COMMIT")
@@ -111,7 +111,7 @@ def test_a_file_stays_whole_while_two_write_and_one_folds(
     def write(writer: sqlite3.Connection) -> None:
         for number in range(WRITES):
             writer.execute("INSERT INTO said VALUES (?)", (f"{number} " * 1_000,))
-            folding.committed(1)
+            folding.record_commit(1)
 
     folding.start()
     try:
@@ -148,7 +148,7 @@ def test_damage_is_never_only_a_warning(path: Path, database: sqlite3.Connection
 
     folding = CheckpointThread(lambda: sqlite3.connect(path, factory=Damaged, check_same_thread=False), path)
     folding.start()
-    folding.committed(ENOUGH)
+    folding.record_commit(ENOUGH)
     until(lambda: folding.damage is damage)
     folding.stop()
 
@@ -160,7 +160,7 @@ def test_little_is_left_to_the_commits_until_the_end(path: Path, database: sqlit
     folding = CheckpointThread(lambda: connect(path, durable=False), path)
     folding.start()
     database.execute("INSERT INTO said VALUES ('few')")
-    folding.committed(1)
+    folding.record_commit(1)
     folding.stop()
     assert not holds(path, "few")
 
@@ -171,7 +171,7 @@ def test_the_locks_of_this_process_stay_while_it_folds(path: Path, database: sql
     folding.start()
     try:
         database.execute("INSERT INTO said VALUES ('kept')")
-        folding.committed(ENOUGH)
+        folding.record_commit(ENOUGH)
         until(lambda: holds(path, "kept"))
     finally:
         folding.stop()
@@ -206,11 +206,11 @@ def test_a_failure_is_told_and_the_thread_goes_on(
     folding.start()
     try:
         database.execute("INSERT INTO said VALUES ('late')")
-        folding.committed(ENOUGH)
+        folding.record_commit(ENOUGH)
         until(lambda: "cannot be checkpointed" in caplog.text)
         assert not holds(path, "late")
         failing[0] = False
-        folding.committed(ENOUGH)
+        folding.record_commit(ENOUGH)
         until(lambda: holds(path, "late"))
     finally:
         folding.stop()

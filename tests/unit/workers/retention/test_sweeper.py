@@ -11,7 +11,7 @@ import pytest
 from mnemolog.domain.aggregates.maintenance import ExpireRecord
 from mnemolog.domain.codec import Envelope, decode_outcome, encode_command
 from mnemolog.domain.ports.queries import Filter
-from mnemolog.domain.ports.usage import UsageRecord, UsageScope, UsageWanted
+from mnemolog.domain.ports.usage import UsageFilter, UsageRecord, UsageScope
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import make_id
@@ -27,7 +27,7 @@ from mnemolog.projections.views import keys
 from mnemolog.workers.retention import sweeper as module
 from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.retention.sweeper import USAGE, Retention, RetentionReport
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests import wishes
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
@@ -53,7 +53,7 @@ class Deployment:
         self.sent: list[Envelope] = []
         self.dies_after = 10**9
         snapshot = MemorySnapshot(bytes(32))
-        self._sequencing = Sequencing(self.log, lambda: snapshot, self.rules)
+        self._sequencing = SequencerLoop(self.log, lambda: snapshot, self.rules)
         self._projector = Projector(self.log, self.store)
         self._outcomes: dict[str, Outcome] = {}
         asyncio.run(self._sequencing.start())
@@ -235,7 +235,7 @@ def test_usage_logs_are_kept_by_the_same_sentences(deployment: Deployment) -> No
     deployment.say(wishes.set_retention(usage_log_days=0))
     assert deployment.sweep(NOON + 119 * DAY, tenant="bolt") == {}
     assert deployment.sweep(NOON + 119 * DAY) == swept
-    assert asyncio.run(deployment.usage.count(UsageWanted())) == 1
+    assert asyncio.run(deployment.usage.count(UsageFilter())) == 1
 
 
 def test_guarantee_8_a_policy_is_one_tenants(deployment: Deployment) -> None:

@@ -26,7 +26,7 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.retention.eraser import ACTOR, proposals
 from mnemolog.workers.sequencer import loop, replay
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests import wishes
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
@@ -43,11 +43,11 @@ class Partition:
     log: Any
     snapshot: MemorySnapshot = field(default_factory=lambda: MemorySnapshot(b"k" * 32))
     said: Any = field(default_factory=itertools.count)
-    sequencing: Sequencing = field(init=False)
+    sequencing: SequencerLoop = field(init=False)
 
     def __post_init__(self) -> None:
         """Put somebody in office, not started yet."""
-        self.sequencing = Sequencing(self.log, lambda: self.snapshot, Rules())
+        self.sequencing = SequencerLoop(self.log, lambda: self.snapshot, Rules())
 
     def record(self, command: Command, identifier: str = "") -> CommandRecord:
         """Return a command's record."""
@@ -194,7 +194,7 @@ def test_undecided_commands_that_are_gone_stop_the_start() -> None:
         here.log.expire(0, 3)
         with pytest.raises(Corrupt, match="starts at offset 3, but everything from 1 on is undecided"):
             await Partition(here.log.again()).sequencing.start()
-        accepting = Sequencing(here.log.again(), lambda: MemorySnapshot(b"k" * 32), Rules(), accept_loss=True)
+        accepting = SequencerLoop(here.log.again(), lambda: MemorySnapshot(b"k" * 32), Rules(), accept_loss=True)
         await accepting.start()
         assert accepting.state.position == Position(0, 3)
 

@@ -10,7 +10,7 @@ import pytest
 from mnemolog.domain.values.errors import Corrupt, Malformed
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.rules import Rules
-from mnemolog.workers.sequencer.loop import Sequencing
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.replay import replay
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot
@@ -146,6 +146,6 @@ def test_a_snapshot_ahead_of_the_log_is_thrown_away() -> None:
     pipeline, other = a_past(), Pipeline()
     pipeline.sequencings[0].save()
     other.say(add_memory())
-    sequencing = Sequencing(other.log, lambda: pipeline.snapshots[0], Rules())
+    sequencing = SequencerLoop(other.log, lambda: pipeline.snapshots[0], Rules())
     assert asyncio.run(sequencing.start()) == 1
     assert knowledge(sequencing.state) == knowledge(other.sequencings[0].state)
