@@ -238,10 +238,7 @@ def _has_share(node: Node) -> bool:
     if not node.runs:
         message = "a worker has ended; run again with --folder, and see its log there"
         raise SystemExit(message)
-    if not node.live():
-        return False
-    page = httpx.get(f"{node.url}/health/ready", trust_env=False, timeout=60)
-    return page.is_success and all(page.json().values())
+    return node.has_share()
 
 
 def _is_indexed(http: httpx.Client) -> bool:

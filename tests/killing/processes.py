@@ -100,6 +100,14 @@ class Node:
         share = page[self.role]
         return {int(number): how for number, how in share.items()} if isinstance(share, dict) else None
 
+    def has_share(self) -> bool:
+        """Tell whether each of its roles works on partitions."""
+        try:
+            page = _HTTP.get(f"{self.url}/health/ready", timeout=60)
+        except httpx.HTTPError:
+            return False
+        return page.is_success and all(page.json().values())
+
     def metrics(self) -> str:
         """Return its metrics."""
         headers = {"authorization": f"Bearer {METRICS_TOKEN}"}

@@ -9,6 +9,7 @@ import pytest
 from mnemolog.cli.main import main
 from mnemolog.client import AsyncMemory, Conflict, Memory, NotFound
 from tests import models
+from tests.examples import read_programs, run_program
 from tests.sdk.wire import Http, bearer
 from tests.waiting import until
 
@@ -178,3 +179,13 @@ def test_the_worker_learns_from_idle_conversations_but_not_from_imports(runtime,
         assert memory.history(memory.list()[0].id)[0].actor == "operator/learning"
         assert texts(memory.conversation("Berlin").learn().added) == ["I like rum."]
         server.operate("audit", "verify")
+
+
+def test_the_program_of_the_manual(memory):
+    earlier = memory.conversation("earlier", user="ann")
+    earlier.add("user", "I live in Berlin.")
+    earlier.learn()
+    (program,) = read_programs("learning.md")
+    run_program(program, memory=memory)
+    assert texts(memory.list(user="ann")) == ["I live in Berlin."]
+    assert texts(memory.list(user="ann", retired=True)) == ["I live in Lisbon now."]

@@ -33,6 +33,7 @@ class Whole:
         self.environment = deployment.environment
         self.worker = Node("all", folder / "worker", self.environment)
         self.worker.start()
+        until(self.worker.has_share)
         (folder / "gateway").mkdir()
         self.gateway = ServerProcess(folder / "gateway" / "data", "--no-auth", environment=self.environment)
         self._client = httpx.Client(base_url=self.gateway.wait_ready(PATIENCE).url, trust_env=False, timeout=30)

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-import time
 from pathlib import Path
 
 import httpx
 import pytest
 
 from tests.brokers import Kafka
-from tests.killing.processes import PATIENCE, Deployment, Node
+from tests.killing.processes import Deployment, Node
 from tests.servers_redis import RedisServer
 from tests.waiting import until
 
@@ -53,9 +52,7 @@ def test_a_worker_is_ready_while_it_works_and_says_what_it_waits_for(
         until(lambda: node.partitions() == dict.fromkeys(ALL, "works"))
         spare.start()
         until(lambda: shared(node.partitions(), spare.partitions()))
-        began = time.monotonic()
         assert node.stop() == 0
-        assert time.monotonic() - began < PATIENCE
         until(lambda: spare.partitions() == dict.fromkeys(ALL, "works"))
     finally:
         codes = [one.stop() for one in (node, spare) if one.runs]

@@ -9,7 +9,6 @@ import inspect
 import os
 import subprocess
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -136,14 +135,12 @@ def test_a_caller_may_stop_waiting(tmp_path: Path) -> None:
 
 def test_one_process_may_open_a_folder_twice(tmp_path: Path) -> None:
     """As a notebook's cell does that is run again; the last who lets go closes it, also by being forgotten."""
-    first, second = Memory(tmp_path), Memory(tmp_path)
+    first, second = Memory(tmp_path, patience=86_400), Memory(tmp_path)  # repeating a call would not end
     first.add("x", user="ann")
     first.close()
     assert len(second.list(user="ann")) == 1
-    begun = time.monotonic()
     with pytest.raises(Unavailable, match="closed"):
         first.list(user="ann")
-    assert time.monotonic() - begun < 5, "it was tried again"
     del second
     gc.collect()
     assert program("import sys; from mnemolog import Memory; Memory(sys.argv[1])", tmp_path).returncode == 0

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -67,10 +66,3 @@ def test_a_link_that_leads_nowhere_is_refused(tmp_path: Path) -> None:
     (tmp_path / "README.md").write_text("[code](other.py)\n")
     with pytest.raises(MnemologError, match=r"README.md links to other.py"):
         gather(tmp_path, tmp_path / "out")
-
-
-@pytest.mark.parametrize("page", ["sdks.md", "publishing.md"])
-def test_snippets_are_python(page: str) -> None:
-    """Each block of Python compiles."""
-    for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs" / page).read_text("utf-8"), re.DOTALL):
-        compile(block, page, "exec")

@@ -1,0 +1,25 @@
+"""The programs of `docs/sdks.md` run as printed, with a test's address and credentials."""
+
+import pytest
+
+from tests.examples import fill_in, read_programs, run_program
+from tests.sdk.wire import disconnect
+
+pytestmark = pytest.mark.sdk
+SAP, DATAROBOT = read_programs("sdks.md")
+URL = "http://127.0.0.1:8080"
+
+
+def test_saps_program_finds_its_memory_and_deletes_it(server, tenant):
+    login = server.client(tenant)
+    names = run_program(fill_in(SAP, {URL: server.url, "the id": login.id, "the secret": login.secret}))
+    assert [hit.content for hit in names["hits"]] == ["Ann prefers dark mode."]
+    assert names["client"].list_memories("planner", "ann") == []
+    names["client"].close()
+
+
+@pytest.mark.filterwarnings("ignore:Using an empty collection for 'allowed_methods':FutureWarning")
+def test_datarobots_program_corrects_its_event(server, tenant, request):
+    request.addfinalizer(disconnect)
+    names = run_program(fill_in(DATAROBOT, {URL: server.url, "the token": server.token(tenant)}))
+    assert [event.body for event in names["session"].events()] == [{"content": "Where is my parcel?"}]

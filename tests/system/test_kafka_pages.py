@@ -1,0 +1,64 @@
+"""The programs of `docs/publishing.md` and `docs/consuming.md` run with a test's addresses and topic names."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from mnemolog import Memory, Publisher
+from tests.examples import fill_in, read_programs, run_program
+from tests.system.signing_site import SigningSite
+from tests.waiting import until
+
+pytestmark = pytest.mark.system
+PUBLISHER, OVER_HTTP, SIGNED, CONFLUENT = read_programs("publishing.md")
+(KAFKAJS,) = read_programs("publishing.md", "js")
+(CONSUMER,) = read_programs("consuming.md")
+KAFKA = "localhost:9092"
+UNSIGNED = {"acme": "free"}
+
+
+@pytest.fixture
+def site(kafka, redis, tmp_path):
+    """Return a deployment in which the tenant acme must sign, with a token and a client of the tenant free."""
+    site = SigningSite(kafka, redis, tmp_path)
+    site.token = site.operate("tokens", "create", "--tenant", "free")["token"]
+    site.inbox = {KAFKA: site.cluster.servers, "memory.inbox": site.cluster.topic("memory.inbox")} | UNSIGNED
+    with Memory(site.url, token=site.token) as site.memory:
+        yield site
+    site.stop()
+
+
+def test_the_consumer_sees_what_each_publisher_sends_and_its_erasure(site, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    address = {f'"{KAFKA}"': f"{site.cluster.servers!r}, topic_prefix={site.cluster.prefix!r}"}
+    add = 'publisher.add_memory(agent="planner", invoker="cy", content="Cy rows.")'
+    key = site.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner")
+    (tmp_path / "key.json").write_text(json.dumps(key))
+    run_program(fill_in(PUBLISHER, address | UNSIGNED))
+    run_program(fill_in(SIGNED, address | {"...": add}), Publisher=Publisher)
+    over_http = fill_in(OVER_HTTP.strip(), {"http://127.0.0.1:8080": site.url, "…": site.token})
+    run_program(f"with {over_http} as publisher: {add}", Publisher=Publisher)
+    subprocess.run([sys.executable, "-c", fill_in(CONFLUENT, site.inbox)], check=True)
+    until(lambda: len(site.memory.list()) == 4)
+
+    program = fill_in(CONSUMER, {KAFKA: site.cluster.servers, "memory.facts": site.cluster.topic("memory.facts")})
+    with subprocess.Popen([sys.executable, "-uc", program], stdout=subprocess.PIPE, text=True) as consumer:
+        try:
+            kept = sorted(consumer.stdout.readline().strip().split(maxsplit=2)[2] for _ in range(5))
+            assert kept == ["ann Ann prefers dark mode.", "ann Likes tea.", "bob Likes tea.", *["cy Cy rows."] * 2]
+            (entry,) = site.memory.list(user="bob")
+            site.memory.delete(entry.id)
+            verb, ids = consumer.stdout.readline().split(maxsplit=1)
+            assert (verb, entry.id in ids) == ("delete", True)
+        finally:
+            consumer.terminate()
+
+
+@pytest.mark.skipif("TEST_KAFKAJS" not in os.environ, reason="TEST_KAFKAJS names no folder with `npm install kafkajs`")
+def test_kafkajs_publishes_with_its_defaults(site):
+    command = ["node", "--input-type=module", "--eval", fill_in(KAFKAJS, site.inbox)]
+    subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
+    until(lambda: sorted(entry.user for entry in site.memory.list()) == ["ann", "bob"])

@@ -1,0 +1,75 @@
+"""The programs of `docs/integrations.md` run as printed, with the real frameworks and a scripted language model."""
+
+import asyncio
+import json
+
+import pytest
+
+from mnemolog import Memory
+from tests.examples import read_programs, run_program
+from tests.web import served
+
+pytestmark = pytest.mark.unit
+OPENAI, LANGGRAPH, ADK, ADK_WEB, STRANDS, CLAUDE = read_programs("integrations.md")
+
+
+@pytest.fixture
+def memory(tmp_path, monkeypatch):
+    """Open the folder that the programs use."""
+    monkeypatch.chdir(tmp_path)
+    with Memory("./memory") as opened:
+        yield opened
+
+
+@pytest.fixture
+def replies(monkeypatch):
+    """Return the list from which both vendors' clients get their answers."""
+    script = []
+
+    def answer(request):
+        request.said()
+        request.reply(json.dumps({"id": "1", "model": "any", **script.pop(0)}).encode())
+
+    with served(answer) as url:
+        for vendor in ("OPENAI", "ANTHROPIC"):
+            monkeypatch.setenv(f"{vendor}_BASE_URL", url)
+            monkeypatch.setenv(f"{vendor}_API_KEY", "unused")
+        yield script
+
+
+def test_a_stored_fact_is_found_by_its_meaning(memory, capsys):
+    asyncio.run(run_program(LANGGRAPH)["store"].close())
+    assert capsys.readouterr().out == "('memories', 'ann') Ann is vegetarian.\n"
+    for program in (ADK, STRANDS):
+        run_program(program)
+        assert "Ann likes tea." in capsys.readouterr().out
+    assert len(memory.list(user="ann")) == 3
+
+
+def test_adks_registry_makes_the_service_from_a_url():
+    names = run_program(ADK_WEB)
+    with served(lambda request: request.reply(b'{"items": [], "missing": 0}')) as url:
+        service = names["get_service_registry"]().create_memory_service(url.replace("http", "mnemolog"))
+        assert isinstance(service, names["MnemologMemoryService"])
+        asyncio.run(service.close())
+
+
+def test_openais_runner_leaves_a_conversation_that_can_be_searched(memory, replies, capsys):
+    pytest.importorskip("agents").set_tracing_disabled(True)
+    text = {"type": "output_text", "text": "It ships on Monday.", "annotations": []}
+    message = {"type": "message", "id": "m", "role": "assistant", "status": "completed", "content": [text]}
+    replies.append({"output": [message]})
+    run_program(OPENAI)
+    assert capsys.readouterr().out == "It ships on Monday.\n"
+    found = {hit.text for hit in memory.search_messages("When does my order ship?", user="ann")}
+    assert found == {"Where is my order?", "It ships on Monday."}
+
+
+def test_claudes_runner_writes_a_file(memory, replies, capsys):
+    create = {"command": "create", "path": "/memories/tea.md", "file_text": "Likes tea."}
+    call = {"type": "tool_use", "id": "t", "name": "memory", "input": create}
+    for reason, block in (("tool_use", call), ("end_turn", {"type": "text", "text": "Noted."})):
+        replies.append({"type": "message", "role": "assistant", "stop_reason": reason, "content": [block], "usage": {}})
+    run_program(CLAUDE)["memory"].close()
+    assert "Noted." in capsys.readouterr().out
+    assert [(entry.key, entry.text) for entry in memory.list(user="ann")] == [("/memories/tea.md", "Likes tea.")]
