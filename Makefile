@@ -51,10 +51,10 @@ test: $(READY) ## Run the tests that are quick and say most (ARGS="-k guarantee_
 	@$(PYTEST) tests -m 'not slow' $(ARGS)
 
 test-slow: $(MODELS) ## Run the others: long kills, 2,000 worlds, every request again on Kafka (ARGS="--minutes 10" for as many as fit)
-	@$(PYTEST) tests -m slow $(ARGS)
+	@$(PYTEST) tests -m slow --hypothesis-profile=thorough $(ARGS)
 
 test-all: $(MODELS) ## Run both
-	@$(PYTEST) tests $(ARGS)
+	@$(PYTEST) tests --hypothesis-profile=thorough $(ARGS)
 
 test-containers: $(MODELS) ## Run all tests of servers, with Kafka, Redis and Qdrant in Docker; fails if one cannot be had
 	@MNEMOLOG_TEST_CONTAINERS=1 $(PYTEST) tests/contract tests/system tests/sdk $(ARGS)

@@ -21,6 +21,10 @@ SLOW = {
     r"tests/system/": "real processes are killed, frozen, cut off and watched",
     r"tests/simulation/.*\[seeds (?!0-)": "the first worlds say most",
     r"tests/sdk/.*\[(kafka|secured)\b": "every request once more on Kafka, and with TLS and logins",
+    r"tests/contract/test_store\.py.*\[redis cluster": "the contract once more, on three nodes",
+    r"tests/sdk/test_five_agents": "each framework once more, in one example",
+    r"tests/sdk/test_mcp\.py::test_guarantee_2_a_kill|tests/contract/.*kill_9.*\[(1|260)\]": "further kills",
+    r"tests/unit/.*test_a_large_partition_is_decided_in_several": "verifies once more, in a pool of processes",
     r"tests/packaging/test_installing": "builds and installs in four ways",
     r"tests/unit/.*\[minilm\b": "the default model on PyTorch, as everything that asks for the fixture `pytorch`",
     r"tests/unit/test_own_parsers.*\b20000\b": "the same accidents as before, many more of them",
@@ -61,7 +65,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         named = any(re.match(name, item.nodeid) for name in SLOW) and not re.match(SMOKE, item.nodeid)
         if named or "pytorch" in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.slow)
-        item.add_marker(pytest.mark.xdist_group(_group(item.nodeid)))
+        item.add_marker(pytest.mark.xdist_group(_choose_group(item)))
     for pattern in ESSENTIAL if config.getoption("--essential") else ():
         if not any(re.match(pattern, item.nodeid) for item in items):
             message = f"no test matches {pattern}, which is essential"
@@ -71,9 +75,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items.sort(key=lambda item: (item.path not in first, random.Random(seed + _file(item.nodeid)).random()))
 
 
-def pytest_collection_finish() -> None:
-    """Spare the garbage collector the millions of objects that the frameworks' imports have made."""
-    gc.freeze()
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Spare the garbage collector the millions of objects that the frameworks' imports make."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def _is_essential(item: pytest.Item) -> bool:
@@ -84,8 +94,11 @@ def _file(test: str) -> str:
     return test.partition("::")[0]
 
 
-def _group(test: str) -> str:
+def _choose_group(item: pytest.Item) -> str:
     """Name the group of a test: its deployment, its simulated worlds, else its file."""
+    test = item.nodeid
+    if "kafka" in getattr(item, "fixturenames", ()) and not item.get_closest_marker("slow"):
+        return "kafka"  # or a second process would start a broker
     shared = re.search(r"\[(kafka|secured|seeds \d+)\b", test)
     if shared is None:
         return _file(test)

@@ -28,6 +28,7 @@ from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.workers.log.sqlite import connect
 from tests.doubles.store import MemoryStore
+from tests.effort import scale_examples
 from tests.redis_stores import PassingRedisStore
 from tests.servers_redis import shared_cluster
 
@@ -401,7 +402,7 @@ class Model:
 
 
 @pytest.mark.parametrize("adapter", ADAPTERS)
-@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=scale_examples(150), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(batches=BATCHES)
 def test_any_sequence_of_ops_leaves_what_the_model_says(adapter: str, batches: list[list[Op]]) -> None:
     """Rows, pages, counts; and each batch applied twice is the same as once."""
@@ -437,7 +438,7 @@ def _whole(store: SqliteStore, model: Model) -> None:
 
 
 @pytest.mark.parametrize("adapter", ADAPTERS)
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scale_examples(60), deadline=None)
 @given(ops=st.lists(OP, max_size=12), cuts=st.sets(st.integers(1, 11)))
 def test_how_ops_are_cut_into_batches_changes_nothing(adapter: str, ops: list[Op], cuts: set[int]) -> None:
     """One batch or many: what is stored is the same."""

@@ -26,6 +26,7 @@ from mnemolog.projections.redis_store.store import RedisStore
 from tests import wishes
 from tests.contract.test_store import at, story, write
 from tests.doubles.store import MemoryStore
+from tests.effort import scale_examples
 from tests.histories import Told
 from tests.redis_stores import Corner
 from tests.servers_redis import RedisServer, free_port
@@ -481,7 +482,7 @@ async def test_a_batch_larger_than_any_buffer_is_still_one(corner: Corner) -> No
 # ---- the whole right side --------------------------------------------------------------------------------------------
 
 
-@settings(max_examples=8, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=scale_examples(8), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @example(seed=3718)  # one partition has no facts at all
 @given(seed=st.integers(0, 1 << 32))
 def test_guarantee_6_any_history_projected_into_redis_reads_as_in_memory(seed: int) -> None:

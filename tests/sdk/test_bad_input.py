@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests import models
+from tests.effort import scale_examples
 from tests.sdk.servers import Server
 from tests.sdk.wire import Http, bearer, token_of
 
@@ -265,7 +266,7 @@ _JSON = st.recursive(
 )
 
 
-@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=scale_examples(150), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(data=st.data())
 def test_guarantee_10_no_json_breaks_a_route(target: Target, data: st.DataObject) -> None:
     """Examples with any JSON in any of their fields, and fields unheard of: accepted or refused, never a 5xx."""

@@ -1,4 +1,4 @@
-"""`make simulate ARGS="--seed N"` lives one world again; `--runs N` lives so many (2,000 in `make test`)."""
+"""`make simulate ARGS="--seed N"` lives one world again; `--runs N` lives so many (2,000 in `make test-all`)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 import pytest
 
 RUNS = 2_000
-_BLOCK = 200
+_BLOCK = 50
 """Worlds a test at the most: each has a time limit of its own."""
 
 

@@ -55,7 +55,7 @@ STRATEGIES = [
     {"type": "extract_memories", "trigger": {"ttl": 1}},
 ]
 SMALL = Rules(window_time=3_000, window_size=3)
-PROFILE = settings(max_examples=100, deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow])
+PROFILE = settings(deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow])
 
 Step = tuple[str, int, int, int, int, int]
 OWNED = (

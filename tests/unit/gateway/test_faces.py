@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from mnemolog.gateway.app import operations
 from mnemolog.gateway.openapi_schemas import RESOURCES
 from mnemolog.gateway.oversight.schemas import OVERSIGHT
+from tests.effort import scale_examples
 from tests.unit.gateway.fakes import Server, World, id_in
 
 pytestmark = pytest.mark.unit
@@ -242,7 +243,7 @@ def test_a_body_that_ends_too_early_is_no_surprise(caplog: pytest.LogCaptureFixt
     assert caplog.text == ""
 
 
-@settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=scale_examples(60), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.sampled_from(BODIES), st.dictionaries(st.sampled_from(FIELDS), JSON, max_size=5))
 def test_no_json_object_is_a_surprise(route: tuple[str, str], body: dict[str, Any]) -> None:
     """Any values in any fields: accepted, or refused by a 4xx that its SDK can read."""
@@ -253,7 +254,7 @@ def test_no_json_object_is_a_surprise(route: tuple[str, str], body: dict[str, An
         checked(response)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scale_examples(60), deadline=None)
 @given(
     st.sampled_from(["/v1/memories", "/v1/messages", "/api/v2/memory/", SPACE + "sessions/", SESSION + "events/"]),
     st.binary(max_size=40)

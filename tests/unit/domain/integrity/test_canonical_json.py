@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from mnemolog.domain.codec import Envelope, decode_command, encode_command
 from mnemolog.domain.integrity.canonical_json import NESTING_LIMIT, canonical, dumps, headers, loads, plain, text
+from tests.effort import scale_examples
 from tests.wishes import add_memory
 
 pytestmark = pytest.mark.unit
@@ -28,7 +29,7 @@ PLAIN = _nested(st.none() | st.booleans() | WHOLE | TEXT)
 
 
 @given(value=VALUES)
-@settings(max_examples=100, deadline=None, print_blob=True)
+@settings(deadline=None, print_blob=True)
 def test_what_is_read_can_be_written_again(value: Any) -> None:
     """Bytes to value to bytes is the identity, for both spellings."""
     assert loads(dumps(value)) == value
@@ -38,7 +39,7 @@ def test_what_is_read_can_be_written_again(value: Any) -> None:
 
 
 @given(value=PLAIN)
-@settings(max_examples=200, deadline=None, print_blob=True)
+@settings(max_examples=scale_examples(200), deadline=None, print_blob=True)
 def test_both_encoders_spell_what_has_no_fractions_alike(value: Any) -> None:
     """The faster one may stand for the other there: the same bytes."""
     assert plain(value) == dumps(value)
@@ -52,7 +53,7 @@ def test_neither_encoder_writes_half_a_surrogate_pair() -> None:
 
 
 @given(fields=st.dictionaries(TEXT, VALUES, min_size=2), data=st.data())
-@settings(max_examples=50, deadline=None, print_blob=True)
+@settings(max_examples=scale_examples(50), deadline=None, print_blob=True)
 def test_the_order_of_keys_is_kept_and_not_compared(fields: dict[str, Any], data: st.DataObject) -> None:
     """Compact text has the caller's order, canonical bytes have none."""
     other = {key: fields[key] for key in data.draw(st.permutations(list(fields)))}

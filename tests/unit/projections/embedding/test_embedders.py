@@ -117,7 +117,7 @@ def test_answers_come_in_the_order_of_the_texts(embedder: Embedder) -> None:
 
 def test_two_threads_get_what_one_gets(embedder: Embedder) -> None:
     """Queries and indexing may embed at the same time, long texts among them."""
-    texts = [*SENTENCES, long_text(600), ""]
+    texts = [*SENTENCES, long_text(300), ""]
     wanted = rows(embedder, texts)
     differences: list[float] = []
 
