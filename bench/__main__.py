@@ -25,6 +25,7 @@ from bench import page
 from bench.appends import appends
 from bench.audit import audit
 from bench.core import core
+from bench.growth import measure_growth
 from bench.kafka import kafka
 from bench.kafka_scale import kafka_scale
 from bench.large import large
@@ -55,6 +56,7 @@ PARTS: Mapping[str, Callable[[Path], Mapping[str, float]]] = {
     "core": core,
     "appends": appends,
     "search": search,
+    "growth": measure_growth,
     "relevance": relevance,
     "audit": audit,
     "redis": _redis,
