@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import html
+import itertools
 import json
 import secrets
 from collections.abc import Iterator, Mapping
@@ -26,6 +27,8 @@ PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519Pri
 AUDIENCE = "mnemolog"
 CLIENT, SECRET = "console", "s+cret/=&"
 OPEN = frozenset({"openid", "memory", "offline_access"})
+_KEYS = itertools.cycle(rsa.generate_private_key(65_537, 2_048) for _ in range(4))
+"""Making a key takes longer than most tests. Issuers of one test still get different ones."""
 
 
 class Issuer:
@@ -34,7 +37,7 @@ class Issuer:
     def __init__(self, url: str) -> None:
         """Start with one RSA key."""
         self.url = url
-        self.keys: dict[str, PrivateKey] = {"first": rsa.generate_private_key(65_537, 2_048)}
+        self.keys: dict[str, PrivateKey] = {"first": next(_KEYS)}
         self.asked: list[str] = []
         self.answers: dict[str, bytes] = {}
         self.methods = ["client_secret_basic", "client_secret_post"]

@@ -12,6 +12,7 @@ import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from functools import cache
 from typing import Any
 
 from starlette.applications import Starlette
@@ -113,15 +114,18 @@ class _App(Starlette):
 
 def operations() -> tuple[Operation, ...]:
     """Return the table of all operations, including the routes that describe it."""
-    described: dict[str, object] = {}
+
+    @cache  # made when it is first asked for, which spares every start the work
+    def describe_routes() -> dict[str, Any]:
+        return openapi.document(table, read_version())
 
     async def show_document(call: Call) -> Response:
         del call
-        return answer(described)
+        return answer(describe_routes())
 
     async def show_page(call: Call) -> Response:
         del call
-        return HTMLResponse(openapi.page(described), headers=health.CLOSED)
+        return HTMLResponse(openapi.page(describe_routes()), headers=health.CLOSED)
 
     def make_open_operation(
         path: str, operation_id: str, handle: Handler, summary: str, answered: str | None = None
@@ -167,7 +171,6 @@ def operations() -> tuple[Operation, ...]:
         make_open_operation("/openapi.json", "app_show_document", show_document, "This document"),
         make_open_operation("/docs", "app_show_page", show_page, "This document as a page"),
     )
-    described.update(openapi.document(table, read_version()))
     return table
 
 
