@@ -37,7 +37,7 @@ from mnemolog.domain.aggregates.session_commands import (
     SessionTarget,
 )
 from mnemolog.domain.aggregates.space import ByUser, CreateSpace, NewSpace
-from mnemolog.domain.ports.audit import silent
+from mnemolog.domain.ports.audit import ignore_progress
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
@@ -86,7 +86,7 @@ async def _measured(path: Path, wanted: int) -> dict[str, float]:
 
     verifying = await _seconds(whole)
     begun = time.perf_counter()
-    with start_verifiers(Settings(data=path / "here"), 1, os.cpu_count() or 1, silent) as apart:
+    with start_verifiers(Settings(data=path / "here"), 1, os.cpu_count() or 1, ignore_progress) as apart:
         check = replace(check, apart=apart)
         await whole()
     at_once = time.perf_counter() - begun

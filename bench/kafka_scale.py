@@ -31,7 +31,7 @@ from mnemolog.domain.aggregates.session_commands import (
     SessionTarget,
 )
 from mnemolog.domain.aggregates.space import ByUser, CreateSpace, NewSpace
-from mnemolog.domain.ports.audit import silent
+from mnemolog.domain.ports.audit import ignore_progress
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
@@ -150,7 +150,7 @@ async def _rebuilt(cluster: Cluster, redis: RedisServer) -> dict[str, float]:
     )
     figures = {}
     for jobs, who, versions in ((1, "one process", "23"), (os.cpu_count() or 1, "all cores", "45")):
-        with processes(jobs, silent) as several:
+        with processes(jobs, ignore_progress) as several:
             for version in versions:  # the first run only starts the processes
                 begun = time.perf_counter()
                 async for _ in several.run(

@@ -50,7 +50,7 @@ class PreparedCommand(NamedTuple):
 def wish_of(command: Command, key: str = "", trace: str = "") -> PreparedCommand:
     """Return the wish for a validated command."""
     return PreparedCommand(
-        command, dump_given(command.target), [dump_given(part) for part in command.parts], _usable(key), trace
+        command, dump_given(command.target), [dump_given(part) for part in command.parts], _check_key(key), trace
     )
 
 
@@ -63,10 +63,10 @@ def wished(
     except ValidationError as error:
         message = f"{kind.TYPE}: {explain(error, named=True)}"
         raise Invalid(message) from None
-    return PreparedCommand(command, target, parts, _usable(key))
+    return PreparedCommand(command, target, parts, _check_key(key))
 
 
-def _usable(key: str) -> str:
+def _check_key(key: str) -> str:
     """Return a key if it is valid for all transports. Raises Invalid."""
     if len(key) > ID_LIMIT or (key and not key.strip()):
         message = f"key: at most {ID_LIMIT} characters, and not blank"

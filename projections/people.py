@@ -154,7 +154,7 @@ class StorePeople:
         return {row["invoker"] for row in await self._rows(keys.index("erased-owners", tenant))}
 
     async def _has_hidden_spaces(self, tenant: str) -> bool:
-        return bool(await merge_pages(self._store, self._everywhere(keys.index("hidden", tenant, "space")), limit=1))
+        return bool(await merge_pages(self._store, self._list_sources(keys.index("hidden", tenant, "space")), limit=1))
 
     async def _kept_by_agents(self, tenant: str, user: str) -> Sequence[KeptByAgent]:
         agents: set[str] = set()
@@ -171,7 +171,7 @@ class StorePeople:
     async def _takes_part(self, tenant: str, user: str) -> Sequence[TakesPart]:
         """Return the sessions in which a person is a participant or has spoken, oldest first."""
         said: dict[str, list[int]] = defaultdict(list)
-        spoken, after = self._everywhere(keys.by_invoker("events", tenant, user)), None
+        spoken, after = self._list_sources(keys.by_invoker("events", tenant, user)), None
         while page := await merge_pages(self._store, spoken, limit=_PAGE, after=after):
             for key in (key for _, key, row in page if "deleted" not in row):
                 *_, session, _, sequence = key.split("/")
@@ -200,9 +200,9 @@ class StorePeople:
         return {row["id"]: row for row in rows if row and "id" in row}
 
     async def _rows(self, index: str) -> Sequence[Row]:
-        return [row for _, _, row in await merge_pages(self._store, self._everywhere(index))]
+        return [row for _, _, row in await merge_pages(self._store, self._list_sources(index))]
 
-    def _everywhere(self, index: str) -> Sequence[Source]:
+    def _list_sources(self, index: str) -> Sequence[Source]:
         return [Source(partition, index) for partition in range(self._partitions)]
 
     def _partition_of(self, identifier: str) -> int:

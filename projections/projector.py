@@ -21,7 +21,7 @@ from mnemolog.domain.ports.storage import Checkpoint, Log, Store
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.fact_lists import locate
-from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, full
+from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, is_full_page
 from mnemolog.domain.values.rules import WORK_LIMIT
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.view_ops import Op
@@ -69,7 +69,7 @@ def whole_commands(records: Sequence[FactRecord], limit: int) -> Sequence[FactRe
     The last facts of a command may have been erased; then the first fact of another command ends it.
     """
     last = records[-1].headers if records else {}
-    if not full(records, limit) or "index" not in last or int(last["index"]) + 1 == int(last["count"]):
+    if not is_full_page(records, limit) or "index" not in last or int(last["index"]) + 1 == int(last["count"]):
         return records
     for end in range(len(records) - 1, 0, -1):
         if records[end - 1].headers.get("source") != last["source"]:
@@ -152,7 +152,7 @@ class Projector:
         """Read the facts after a checkpoint and make their changes; None if there are none."""
         read = await self._log.facts(self._partition, at.offset, BATCH)
         records = whole_commands(read, BATCH)
-        return _PreparedBatch(records, *_batch(records, at), more=full(read, BATCH)) if records else None
+        return _PreparedBatch(records, *_batch(records, at), more=is_full_page(read, BATCH)) if records else None
 
     async def _apply_and_prepare(self, batch: _PreparedBatch) -> None:
         """Apply a batch. If more facts follow, prepare the next batch while the store works."""

@@ -86,7 +86,7 @@ class Provenance:
 
     async def find_undone(self, tenant: str, undo: str) -> tuple[Sequence[MemoryRow], Sequence[MessageRow]]:
         """Return the memories and the messages that an undo has changed."""
-        rows = await self._read(tenant, self._everywhere(keys.undone(tenant, undo)))
+        rows = await self._read(tenant, self._list_sources(keys.undone(tenant, undo)))
         memories, messages = [row for row in rows if "role" not in row], [row for row in rows if "role" in row]
         return cast("Sequence[MemoryRow]", memories), cast("Sequence[MessageRow]", messages)
 
@@ -100,10 +100,10 @@ class Provenance:
 
     async def read_costs(self, tenant: str, since: int) -> Sequence[tuple[int, str, int]]:
         """Return time, first message and tokens of the pieces that were read since a time (µs)."""
-        entries = await merge_pages(self._store, self._everywhere(keys.costs(tenant)), after=(since, ""))
+        entries = await merge_pages(self._store, self._list_sources(keys.costs(tenant)), after=(since, ""))
         return [(time, key, row["tokens"]) for time, key, row in entries]
 
-    def _everywhere(self, index: str) -> Sequence[Source]:
+    def _list_sources(self, index: str) -> Sequence[Source]:
         return [Source(partition, index) for partition in range(self.partitions)]
 
     async def _read_memories(self, tenant: str, beside: str, index: str) -> Sequence[MemoryRow]:

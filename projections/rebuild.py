@@ -19,7 +19,7 @@ from functools import partial
 from typing import Protocol
 
 from mnemolog.domain.codec import decode_fact
-from mnemolog.domain.ports.audit import OnProgress, silent
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.ports.storage import Checkpoint, Log, Store
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import CONTROL_KEY
@@ -92,7 +92,7 @@ class Rebuild:
         versions: Versions,
         store: Callable[[str], Store],
         partitions: int,
-        told: OnProgress = silent,
+        told: OnProgress = ignore_progress,
         *,
         filling: Filling | None = None,
         seed: int = 0,
@@ -174,11 +174,15 @@ class Rebuild:
         live = Projector(self._log, theirs, partition)  # there may be no worker that updates it now
         asked: list[tuple[str, _Ask]] = [(f"row {key}", partial(_row, partition, key)) for key in rows]
         asked += [(f"index {name}", partial(_index, partition, name)) for name in indexes]
-        found = [what for what, ask in asked if not await self._same(partition, (theirs, live), (ours, projector), ask)]
+        found = [
+            what
+            for what, ask in asked
+            if not await self._is_consistent(partition, (theirs, live), (ours, projector), ask)
+        ]
         self._told("compare", partition + 1, len(self._partitions))
         return len(asked), found
 
-    async def _same(self, partition: int, there: _Side, here: _Side, ask: _Ask) -> bool:
+    async def _is_consistent(self, partition: int, there: _Side, here: _Side, ask: _Ask) -> bool:
         """Return whether both versions give the same answer, or differ only because one is behind.
 
         If both never have the same checkpoint during a comparison, the sample counts as different.

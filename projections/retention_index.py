@@ -51,11 +51,11 @@ class StoreDue:
     async def older(self, tenant: str, category: Category, before: int) -> int:
         """Count a tenant's records that were created before an instant, in all partitions."""
         sources = [source for p in range(self.partitions) for source in _list_sources(p, tenant, category)]
-        return sum(await asyncio.gather(*(self._below(one.partition, one.name, before) for one in sources)))
+        return sum(await asyncio.gather(*(self._count_below(one.partition, one.name, before) for one in sources)))
 
     async def timers(self, partition: int, kind: str, until: int, skip: int, limit: int) -> Sequence[DueTimer]:
         """Return the sessions or memories with a timer of this type that is due at an instant."""
-        rows = await self._upto(partition, keys.due(kind), until, skip, limit)
+        rows = await self._read_until(partition, keys.due(kind), until, skip, limit)
         return [DueTimer(tenant_of(key), own_id(key), due) for due, key, _ in rows]
 
     async def extractions(self, partition: int, skip: int, limit: int) -> Sequence[DueExtraction]:
@@ -65,7 +65,7 @@ class StoreDue:
 
     async def list_hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[Hidden]:
         """Return what was hidden at an instant and is not erased yet, oldest first."""
-        rows = await self._upto(partition, keys.HIDDEN, until, skip, limit)
+        rows = await self._read_until(partition, keys.HIDDEN, until, skip, limit)
         return [_parse_hidden(row) for _, _, row in rows]
 
     async def count_hidden(self, partition: int) -> int:
@@ -105,13 +105,13 @@ class StoreDue:
         (row,) = await self._store.rows(partition, [keys.hidden_key(tenant, kind, identifier)])
         return row is not None
 
-    async def _upto(
+    async def _read_until(
         self, partition: int, index: str, until: int, skip: int, limit: int
     ) -> Sequence[tuple[int, str, Row]]:
         page = await self._store.page(partition, index, skip=skip, limit=limit)
         return list(takewhile(lambda entry: entry[0] <= until, page))
 
-    async def _below(self, partition: int, index: str, before: int) -> int:
+    async def _count_below(self, partition: int, index: str, before: int) -> int:
         """Return how many rows of an index have a lower score, by binary search."""
         low, high = 0, await self._store.count(partition, index)
         while low < high:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from mnemolog.domain.aggregates.message import MessageErased
-from mnemolog.domain.ports.audit import OnProgress, silent
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
@@ -48,7 +48,7 @@ class Facts(Protocol):
 
 
 async def pages(
-    log: Facts, partition: int, start: int = 0, below: int | None = None, told: OnProgress = silent
+    log: Facts, partition: int, start: int = 0, below: int | None = None, told: OnProgress = ignore_progress
 ) -> AsyncIterator[Sequence[FactRecord]]:
     """Yield a partition's records from `start` up to `below`, or up to the end that the log has when this is called.
 
@@ -68,7 +68,11 @@ async def pages(
 
 
 async def read_until_explained(
-    log: Facts, partition: int, missing: Callable[[], set[tuple[int, int]]], start: int = 0, told: OnProgress = silent
+    log: Facts,
+    partition: int,
+    missing: Callable[[], set[tuple[int, int]]],
+    start: int = 0,
+    told: OnProgress = ignore_progress,
 ) -> AsyncIterator[Sequence[FactRecord]]:
     """Yield records as `pages` does, and read on while facts are missing that may have been erased during the read.
 
@@ -152,7 +156,7 @@ class About:
 
 
 async def collect_records(
-    log: Facts, partitions: Sequence[int], wanted: Callable[[FactRecord], bool], told: OnProgress = silent
+    log: Facts, partitions: Sequence[int], wanted: Callable[[FactRecord], bool], told: OnProgress = ignore_progress
 ) -> list[FactRecord]:
     """Return the records that `wanted` accepts, partition by partition, oldest first, without those already erased."""
     found: list[FactRecord] = []

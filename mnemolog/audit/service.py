@@ -29,7 +29,7 @@ from mnemolog.audit.past.earlier import earlier
 from mnemolog.audit.past.history import history, select_owned_facts
 from mnemolog.audit.past.state_at import Moment, PastRow, PastState, replay_state
 from mnemolog.audit.verification.stores import Project
-from mnemolog.domain.ports.audit import AuditQuestion, Earlier, NotAsked, OnProgress, silent
+from mnemolog.domain.ports.audit import AuditQuestion, Earlier, NotAsked, OnProgress, ignore_progress
 from mnemolog.domain.ports.queries import MemoryRow, is_current
 from mnemolog.domain.ports.search import Past, PastMemory
 from mnemolog.domain.ports.storage import Embedder, Scope, embedded_part, reaches
@@ -65,7 +65,7 @@ class LogAudits:
         self._threads = ThreadPoolExecutor(_AT_ONCE, "mnemolog-audit")
         self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
-    async def history(self, question: AuditQuestion, told: OnProgress = silent) -> Json:
+    async def history(self, question: AuditQuestion, told: OnProgress = ignore_progress) -> Json:
         """Return the entries, oldest first, and the number of streams of unknown owner. Raises NotAsked."""
         if question.stream is None and question.agent is None and question.command is None:
             message = "name a stream, an id, a command, or an agent with an invoker"
@@ -73,17 +73,20 @@ class LogAudits:
         selection = await self._select(question)
         return await self._ask(question.tenant, selection, lambda log: self._history(log, question, told))
 
-    async def state(self, question: AuditQuestion, as_of: str, told: OnProgress = silent) -> Json:
+    async def state(self, question: AuditQuestion, as_of: str, told: OnProgress = ignore_progress) -> Json:
         """Return the rows at a moment, and what has been erased since. Raises NotAsked."""
         replay = partial(self._replay_state, question=question, moment=_moment(as_of), told=told)
-        then, slot = await self._ask(question.tenant, await self._select(question), replay), self._about(question).slot
+        then, slot = (
+            await self._ask(question.tenant, await self._select(question), replay),
+            self._make_subject(question).slot,
+        )
         if question.stream is not None and slot is not None and not all(lost.sure for lost in then.lost):
             # The other facts of the slot may tell whether erased ones came before the moment.
             then = await self._ask(question.tenant, await self._index.slots([slot]), replay)
         return {"rows": [row.plain() for row in then.rows], "erased": _list_erased(then)}
 
     async def search(
-        self, scope: Scope, query: str, threshold: float, top: int, as_of: str, told: OnProgress = silent
+        self, scope: Scope, query: str, threshold: float, top: int, as_of: str, told: OnProgress = ignore_progress
     ) -> Json:
         """Search a scope as it was at a moment, with exact similarities.
 
@@ -101,7 +104,7 @@ class LogAudits:
 
         async def read(ids: Collection[str] | None, *, embed: bool) -> Sequence[PastMemory]:
             selection = None if ids is None else await self._index.streams(scope.tenant, ids)
-            _, rows, vectors = await self._read_memories(scope, as_of, silent, selection, embed=embed)
+            _, rows, vectors = await self._read_memories(scope, as_of, ignore_progress, selection, embed=embed)
             found = [PastMemory(cast("MemoryRow", row.fields), vectors.get(row.key)) for row in rows]
             return [one for one in found if ids is None or one.memory["id"] in ids]
 
@@ -166,7 +169,7 @@ class LogAudits:
         going.add_done_callback(over)
         return await asyncio.shield(going)
 
-    def _about(self, question: AuditQuestion) -> About:
+    def _make_subject(self, question: AuditQuestion) -> About:
         if (question.agent is None) != (question.invoker is None):
             message = "name both an agent and an invoker"
             raise NotAsked(message)
@@ -178,13 +181,13 @@ class LogAudits:
         return About(stream=question.stream) if question.stream is not None else About(tenant=question.tenant)
 
     async def _select(self, question: AuditQuestion) -> Selection:
-        about = self._about(question)
+        about = self._make_subject(question)
         if about.stream is not None:
             return await self._index.streams(question.tenant, [about.stream])
         return await (self._index.tenant(question.tenant) if about.slot is None else self._index.slots([about.slot]))
 
     async def _history(self, log: Facts, question: AuditQuestion, told: OnProgress) -> Json:
-        about = self._about(question)
+        about = self._make_subject(question)
 
         def is_wanted(record: FactRecord) -> bool:
             return about.wants(record) and record.headers["tenant"] == question.tenant
@@ -206,7 +209,7 @@ class LogAudits:
         if question.command is not None:
             message = "a past state can be asked for a stream, an owner or the tenant, not for a command"
             raise NotAsked(message)
-        about = self._about(question)
+        about = self._make_subject(question)
         only = _OfTenant(log, question.tenant)
         return await replay_state(only, self._partitions, about, moment, self._project, told)
 

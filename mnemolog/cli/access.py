@@ -21,7 +21,7 @@ from pydantic import ValidationError
 
 from mnemolog.cli.terminal import secret_file
 from mnemolog.cli.terminal.moments import instant
-from mnemolog.cli.terminal.options import as_json, common
+from mnemolog.cli.terminal.options import add_common_options, as_json
 from mnemolog.cli.terminal.tables import read_by_a_person, table
 from mnemolog.cli.token_names import make_token_id
 from mnemolog.domain.aggregates.access import (
@@ -288,12 +288,12 @@ def add_credential_verbs(
     create: argparse.ArgumentParser, revoke: argparse.ArgumentParser, listing: argparse.ArgumentParser, kind: str
 ) -> None:
     """Add the options that all kinds of credentials share."""
-    secret_file.out(create)
+    secret_file.add_out_option(create)
     create.add_argument(
         "--expires", metavar="WHEN", help="when it expires: 90d, for example, or a time (default: never)"
     )
     for command, verb in ((create, "create"), (revoke, "revoke"), (listing, "list")):
-        common(command)
+        add_common_options(command)
         as_json(command)
         command.set_defaults(run=run_verb, kind=kind, verb=verb)
 

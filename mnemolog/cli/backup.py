@@ -6,7 +6,7 @@ import argparse
 import sys
 from pathlib import Path
 
-from mnemolog.cli.terminal.options import common
+from mnemolog.cli.terminal.options import add_common_options
 from mnemolog.runtime.embedded.backup import create_backup
 from mnemolog.runtime.settings.settings import Settings
 
@@ -14,7 +14,7 @@ from mnemolog.runtime.settings.settings import Settings
 def add_backup(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog backup`."""
     parser.add_argument("to", metavar="TO", type=Path, help="a new folder, or a new file that ends with .tar")
-    common(parser)
+    add_common_options(parser)
     parser.set_defaults(run=backup)
 
 

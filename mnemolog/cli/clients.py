@@ -5,14 +5,14 @@ from __future__ import annotations
 import argparse
 
 from mnemolog.cli.access import add_credential_verbs, add_role_option
-from mnemolog.cli.terminal.options import sub, verbs
+from mnemolog.cli.terminal.options import add_subcommand, verbs
 from mnemolog.cli.terminal.tenant import add_tenant_option
 
 
 def add_clients(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog clients`."""
     group = verbs(parser)
-    create = sub(group, "create", "create a client, and print its secret once")
+    create = add_subcommand(group, "create", "create a client, and print its secret once")
     add_tenant_option(create, "the tenant whose data the client may use")
     create.add_argument("--id", help="the client's id (default: a random one)")
     create.add_argument("--identityzone", help="the provider's host label; other labels then name subscriber tenants")
@@ -20,8 +20,8 @@ def add_clients(parser: argparse.ArgumentParser) -> None:
     add_role_option(create, ("auditor", "admin", "eraser"), "program (default: admin)")
     create.add_argument("--no-admin", action="store_true", help="the client may not change the retention policy")
     create.add_argument("--url", help="the server's address in the printed line (default: of the running server)")
-    revoke = sub(group, "revoke", "revoke a client")
+    revoke = add_subcommand(group, "revoke", "revoke a client")
     revoke.add_argument("id", help="the client's id")
     revoke.add_argument("--tenant", help="the client's tenant, if several have one with this id")
-    listing = sub(group, "list", "the valid clients, and when each was last used")
+    listing = add_subcommand(group, "list", "the valid clients, and when each was last used")
     add_credential_verbs(create, revoke, listing, "clients")

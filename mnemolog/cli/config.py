@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, runtime, verbs
 from mnemolog.runtime.settings.checks import LOOPBACK
 from mnemolog.runtime.settings.settings import MEANINGS, PREFIX, Settings
 
@@ -25,28 +25,32 @@ def hints(settings: Settings) -> Iterator[str]:
         yield f"MNEMOLOG_HOST is {settings.host}: the server speaks plain HTTP, so put TLS in front of it"
     if settings.no_auth_anywhere and not settings.no_auth:
         yield "MNEMOLOG_NO_AUTH_ANYWHERE does nothing without MNEMOLOG_NO_AUTH"
-    if settings.qdrant_key and settings.qdrant.startswith("http://") and _away(settings.qdrant):
+    if settings.qdrant_key and settings.qdrant.startswith("http://") and _is_remote(settings.qdrant):
         yield "MNEMOLOG_QDRANT_KEY travels in the clear: MNEMOLOG_QDRANT is http://, not https://"
     if settings.kafka_sasl == "PLAIN" and not settings.kafka_tls:
         yield "MNEMOLOG_KAFKA_PASSWORD travels in the clear: MNEMOLOG_KAFKA_SASL is PLAIN without MNEMOLOG_KAFKA_TLS"
     password = settings.redis_password or "@" in settings.redis
-    if password and settings.redis.startswith("redis://") and _away(settings.redis):
+    if password and settings.redis.startswith("redis://") and _is_remote(settings.redis):
         yield "Redis' password travels in the clear: MNEMOLOG_REDIS is redis://, not rediss://"
 
 
-def _away(url: str) -> bool:
+def _is_remote(url: str) -> bool:
     return urlsplit(url).hostname not in LOOPBACK
 
 
 def add_config(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog config`."""
     group = verbs(parser)
-    show = sub(group, "show", "print every setting, its value and what it means; secrets are masked")
-    check = sub(group, "check", "say what is wrong with the settings, without starting anything; exit code 2 if it is")
-    rules = sub(group, "rules", "print the rules that decisions are made under, as a line for MNEMOLOG_FORMER_RULES")
+    show = add_subcommand(group, "show", "print every setting, its value and what it means; secrets are masked")
+    check = add_subcommand(
+        group, "check", "say what is wrong with the settings, without starting anything; exit code 2 if it is"
+    )
+    rules = add_subcommand(
+        group, "rules", "print the rules that decisions are made under, as a line for MNEMOLOG_FORMER_RULES"
+    )
     as_json(show)
     for command, run in ((show, _show), (check, _check), (rules, _rules)):
-        common(command)
+        add_common_options(command)
         runtime(command, "what is to be started")
         command.set_defaults(run=run)
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from mnemolog.cli.terminal.options import as_json, common
+from mnemolog.cli.terminal.options import add_common_options, as_json
 from mnemolog.client import Memory
 from mnemolog.runtime.settings.environment import server_named
 from mnemolog.runtime.settings.settings import Settings
@@ -19,7 +19,7 @@ def add_connection_options(parser: argparse.ArgumentParser, *, json: bool = True
     parser.add_argument("--to", metavar="URL", help="a server (default MNEMOLOG_URL, else the data folder)")
     parser.add_argument("--token", help="an API token for it (default MNEMOLOG_TOKEN)")
     parser.add_argument("--tenant", help="the tenant in the data folder; only needed if it has several")
-    common(parser)
+    add_common_options(parser)
     if json:
         as_json(parser)
 

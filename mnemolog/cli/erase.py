@@ -8,7 +8,7 @@ import json
 import sys
 from collections.abc import Sequence
 
-from mnemolog.cli.terminal.options import bind_command, sub, verbs
+from mnemolog.cli.terminal.options import add_subcommand, bind_command, verbs
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.values.outcomes import Reason
@@ -91,16 +91,18 @@ def add_erase(parser: argparse.ArgumentParser) -> None:
         ("session", "sessions by their ids, with their events"),
         ("space", "memory spaces by their ids, with their sessions"),
     ):
-        command = sub(group, kind, what)
+        command = add_subcommand(group, kind, what)
         command.add_argument("ids", nargs="+", metavar="ID", type=str.lower, help="what to erase")
         add_tenant_option(command, "the tenant of the data")
         _add_erase_options(command, kind)
-    owner = sub(group, "owner", "all memories and messages of one agent and invoker")
+    owner = add_subcommand(group, "owner", "all memories and messages of one agent and invoker")
     owner.add_argument("agent", help="the agent")
     owner.add_argument("invoker", help="the invoker")
     add_tenant_option(owner, "the tenant of the data")
     _add_erase_options(owner, "owner")
-    tenant = sub(group, "tenant", "all memories, messages and memory spaces of a tenant; credentials and policy stay")
+    tenant = add_subcommand(
+        group, "tenant", "all memories, messages and memory spaces of a tenant; credentials and policy stay"
+    )
     tenant.add_argument("tenant", help="the tenant")
     _add_erase_options(tenant, "tenant")
 

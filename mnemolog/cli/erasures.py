@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from mnemolog.audit.transfer.erasure_list import read, write
-from mnemolog.cli.terminal.options import common, runtime, sub, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_subcommand, runtime, verbs
 from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.deployment import open_audit_log, operator
 from mnemolog.runtime.process.clock import now
@@ -40,13 +40,13 @@ async def apply_list(settings: Settings, options: argparse.Namespace) -> int:
 def add_erasures(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog erasures`."""
     group = verbs(parser)
-    listing = sub(group, "list", "write the list of a log's erasures; it contains ids and hashes, no texts")
+    listing = add_subcommand(group, "list", "write the list of a log's erasures; it contains ids and hashes, no texts")
     listing.add_argument("file", metavar="FILE", type=Path, help="where to write it; an existing list is replaced")
-    applying = sub(group, "apply", "erase, hide and revoke in this log what is on an earlier or later list")
+    applying = add_subcommand(group, "apply", "erase, hide and revoke in this log what is on an earlier or later list")
     applying.add_argument("file", metavar="FILE", type=Path, help="the list")
     applying.add_argument("--force", action="store_true", help="apply it even if it is of another log")
     for command, run in ((listing, _run_list), (applying, _run_apply)):
-        common(command)
+        add_common_options(command)
         runtime(command, "where the log is")
         command.set_defaults(run=run)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from mnemolog.cli.access import run_verb
 from mnemolog.cli.terminal import secret_file
-from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, runtime, verbs
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.integrity.signatures import SigningKey
 from mnemolog.producers.signing import KeyFile, Signer, renewed
@@ -48,29 +48,33 @@ def renew(settings: Settings, options: argparse.Namespace) -> int:
 def add_keys(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog keys`."""
     group = verbs(parser)
-    create = sub(group, "create", "create a signing key, and print it once with its first grant")
+    create = add_subcommand(group, "create", "create a signing key, and print it once with its first grant")
     add_tenant_option(create, "the tenant whose commands the key signs")
     create.add_argument("--actor", required=True, help="the actor that the key signs for, such as agent/planner")
     create.add_argument("--id", help="the key's id (default: a random one)")
     create.add_argument("--url", help="the server where a Publisher renews the grant; written into the key file")
-    secret_file.out(create)
-    revoke = sub(group, "revoke", "revoke a key: it gets no further grant, and the last one ends within hours")
+    secret_file.add_out_option(create)
+    revoke = add_subcommand(
+        group, "revoke", "revoke a key: it gets no further grant, and the last one ends within hours"
+    )
     revoke.add_argument("id", help="the key's id")
     revoke.add_argument("--tenant", help="the key's tenant, if several have one with this id")
-    listing = sub(group, "list", "the valid keys")
+    listing = add_subcommand(group, "list", "the valid keys")
     for command, verb in ((create, "create"), (revoke, "revoke"), (listing, "list")):
-        common(command)
+        add_common_options(command)
         runtime(command, "where they are")
         as_json(command)
         command.set_defaults(run=run_verb, kind="keys", verb=verb)
-    renewal = sub(group, "renew", "get the next grant of a key over HTTP, and write it into the key's file")
+    renewal = add_subcommand(group, "renew", "get the next grant of a key over HTTP, and write it into the key's file")
     renewal.add_argument("file", type=Path, metavar="FILE", help="what `keys create --json` printed")
     renewal.add_argument("--url", help="a mnemolog server (default: the one that the file names)")
-    common(renewal)
+    add_common_options(renewal)
     renewal.set_defaults(run=renew)
-    authority = sub(group, "authority", "create the key that signs grants; it is printed once and not stored")
+    authority = add_subcommand(
+        group, "authority", "create the key that signs grants; it is printed once and not stored"
+    )
     as_json(authority)
-    secret_file.out(authority)
+    secret_file.add_out_option(authority)
     authority.set_defaults(run=_authority)
 
 

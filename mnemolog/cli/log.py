@@ -12,7 +12,7 @@ from typing import Any
 
 from mnemolog.audit.log_reader import pages
 from mnemolog.cli.terminal import tables
-from mnemolog.cli.terminal.options import as_json, common, count, sub, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, count, verbs
 from mnemolog.cli.terminal.tables import read_by_a_person
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.usage import UsageScope
@@ -40,7 +40,7 @@ async def show(settings: Settings, stream: str | None, *, last: int, follow: boo
         at = await log.end(0)
         while follow:
             fresh = await log.facts(0, at, _PAGE)
-            _print([record for record in fresh if _of(record, stream)], as_json=as_json, seen=seen)
+            _print([record for record in fresh if _is_of_stream(record, stream)], as_json=as_json, seen=seen)
             at = fresh[-1].offset + 1 if fresh else at
             if not fresh:
                 await asyncio.sleep(_POLL)
@@ -66,7 +66,7 @@ async def _select_facts(log: SqliteLog, stream: str | None, last: int) -> Sequen
     return shown
 
 
-def _of(record: FactRecord, stream: str | None) -> bool:
+def _is_of_stream(record: FactRecord, stream: str | None) -> bool:
     if record.key == CONTROL_KEY:
         return False
     return stream is None or record.headers.get("stream", "").endswith(stream)
@@ -121,11 +121,11 @@ def _plain(record: FactRecord) -> dict[str, Any]:
 def add_log(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog log`."""
     group = verbs(parser)
-    show = sub(group, "show", "print the newest facts, or those of one stream")
+    show = add_subcommand(group, "show", "print the newest facts, or those of one stream")
     show.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name, or the id at its end")
     show.add_argument("--last", type=count, default=20, metavar="N", help="how many of the newest facts (default 20)")
     show.add_argument("--follow", action="store_true", help="keep printing new facts")
-    common(show)
+    add_common_options(show)
     as_json(show)
     show.set_defaults(run=_run_log)
 

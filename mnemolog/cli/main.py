@@ -13,7 +13,7 @@ from importlib import import_module
 from importlib.metadata import version
 from pathlib import Path
 
-from mnemolog.cli.terminal.options import sub
+from mnemolog.cli.terminal.options import add_subcommand
 from mnemolog.cli.terminal.parser import Parser, as_meant, printable
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.values.errors import MnemologError
@@ -131,7 +131,7 @@ def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
     commands = top.add_subparsers(title="commands", required=True, metavar="COMMAND")
     named = next((argument for argument in arguments or () if argument in _COMMANDS), None)
     for name, what in _COMMANDS.items():
-        command = sub(commands, name, what)
+        command = add_subcommand(commands, name, what)
         if arguments is None or name == named:
             add = getattr(import_module(f"mnemolog.cli.{_MODULES.get(name, name)}"), f"add_{name}")
             add(command)

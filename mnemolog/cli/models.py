@@ -9,7 +9,7 @@ import sys
 import threading
 from dataclasses import replace
 
-from mnemolog.cli.terminal.options import common, sub, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_subcommand, verbs
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime.process.setup import silence
 from mnemolog.runtime.search.model import load_embedder, new_models
@@ -68,12 +68,16 @@ def _end_with_the_pipe() -> None:
 def add_models(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog models`."""
     group = verbs(parser)
-    download = sub(group, "get", "download the embedding model from the Hugging Face hub, or repair it, and prepare it")
+    download = add_subcommand(
+        group, "get", "download the embedding model from the Hugging Face hub, or repair it, and prepare it"
+    )
     download.set_defaults(run=get, attached=False)
-    export = sub(group, "export", "prepare a model for ONNX Runtime; otherwise a server does so at its first start")
+    export = add_subcommand(
+        group, "export", "prepare a model for ONNX Runtime; otherwise a server does so at its first start"
+    )
     export.add_argument("--attached", action="store_true", help=argparse.SUPPRESS)  # a server started it
     export.set_defaults(run=run)
     for command in (download, export):
         command.add_argument("--model", help="the model, as MNEMOLOG_MODEL would name it (default: the one set)")
         command.add_argument("--models", metavar="DIR", help=_FOLDER)
-        common(command)
+        add_common_options(command)

@@ -8,7 +8,7 @@ import json
 import sys
 from typing import Any
 
-from mnemolog.cli.terminal.options import as_json, common, count, runtime, sub, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, count, runtime, verbs
 from mnemolog.domain.codec import encode_outcome
 from mnemolog.domain.values.outcomes import Accepted, Rejected
 from mnemolog.domain.values.times import to_text
@@ -50,13 +50,13 @@ def _plain(heard: PartitionOutcome) -> dict[str, Any]:
 def add_outcomes(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog outcomes`."""
     group = verbs(parser)
-    tail = sub(group, "tail", "print the newest outcomes")
+    tail = add_subcommand(group, "tail", "print the newest outcomes")
     tail.add_argument(
         "--last", type=count, default=20, metavar="N", help="how many of the newest outcomes (default 20)"
     )
     tail.add_argument("--follow", action="store_true", help="keep printing new outcomes")
     runtime(tail, "where they are")
-    common(tail)
+    add_common_options(tail)
     as_json(tail)
     tail.set_defaults(run=_run_tail)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from mnemolog.cli.erase import wait_for_eraser
-from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, runtime, verbs
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.person_copy import page
@@ -169,7 +169,7 @@ def add_people(parser: argparse.ArgumentParser) -> None:
         ("release", "end a person's legal hold"),
         ("erase", "erase everything about a person, and revoke the person's credentials"),
     ):
-        command = sub(group, verb, what)
+        command = add_subcommand(group, verb, what)
         if verb != "list":
             command.add_argument("user", help="the person's name, as agents and memory spaces use it")
         add_tenant_option(command, "the person's tenant")
@@ -187,7 +187,7 @@ def add_people(parser: argparse.ArgumentParser) -> None:
             )
         if verb in {"list", "show", "erase"}:
             as_json(command, "JSON Lines" if verb == "list" else "JSON")
-        common(command)
+        add_common_options(command)
         runtime(command, "where it is")
         command.set_defaults(run=_run, verb=verb)
 

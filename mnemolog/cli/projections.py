@@ -13,7 +13,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-from mnemolog.cli.terminal.options import as_json, common, runtime, sub, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, runtime, verbs
 from mnemolog.runtime.deployment import deployment
 from mnemolog.runtime.ports import PartitionProgress
 from mnemolog.runtime.process.progress_bar import Bar
@@ -44,14 +44,14 @@ def _print_status(partitions: Sequence[PartitionProgress], live: str, *, as_json
 def add_projections(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog projections`."""
     group = verbs(parser)
-    status = sub(group, "status", "print how far the views of each partition have come")
-    rebuild = sub(group, "rebuild", "build the views again from the log; on Redis without a pause")
+    status = add_subcommand(group, "status", "print how far the views of each partition have come")
+    rebuild = add_subcommand(group, "rebuild", "build the views again from the log; on Redis without a pause")
     rebuild.add_argument("--accept", action="store_true", help="use the new views even if they differ")
     rebuild.add_argument(
         "--jobs", type=int, metavar="N", help="number of parallel processes (default: one for each core)"
     )
     for command, verb in ((status, "status"), (rebuild, "rebuild")):
-        common(command)
+        add_common_options(command)
         runtime(command, "where they are")
         command.set_defaults(run=_run_projections, verb=verb)
     as_json(status)

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import IO
 
 from mnemolog.cli.terminal.json_lines import Document, documents
-from mnemolog.cli.terminal.options import as_json, common, count
+from mnemolog.cli.terminal.options import add_common_options, as_json, count
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.codec import command_headers, command_value
 from mnemolog.domain.integrity import canonical_json
@@ -129,7 +129,7 @@ class LocalTransport:
                     self._loop.run(decide_all(self._folder, self._log, self._store, self._rules, self._encode))
                 finally:
                     self._lock.release()
-            if not self._hear():
+            if not self._deliver_outcomes():
                 time.sleep(_POLL)
 
     def close(self) -> None:
@@ -140,7 +140,7 @@ class LocalTransport:
         self._loop.run(finish_erasures(self._settings))
         self._loop.close()
 
-    def _hear(self) -> bool:
+    def _deliver_outcomes(self) -> bool:
         """Pass new outcomes to their receipts; return whether there were any."""
         before = self._heard
         while found := self._loop.run(self._log.outcomes(0, self._heard, _PAGE)):
@@ -385,6 +385,6 @@ def add_publish(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--encoding", type=_parse_encoding, help="the file's encoding, if it is not UTF-8 or UTF-16")
     parser.add_argument("--name", help="the run's name, part of the lines' keys (default: the file's name)")
     parser.add_argument("--from", dest="start", type=count, default=1, metavar="N", help="the first line to publish")
-    common(parser)
+    add_common_options(parser)
     as_json(parser)
     parser.set_defaults(run=run)

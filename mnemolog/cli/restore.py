@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from mnemolog.audit.transfer.erasure_list import read
-from mnemolog.cli.terminal.options import common
+from mnemolog.cli.terminal.options import add_common_options
 from mnemolog.runtime.embedded.backup import restore_backup
 from mnemolog.runtime.settings.settings import Settings
 
@@ -17,7 +17,7 @@ def add_restore(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("backup", metavar="BACKUP", type=Path, help="a backup, made by mnemolog backup")
     parser.add_argument("--erasures", metavar="FILE", type=Path, help="the newest list of erasures of the same log")
     parser.add_argument("--force", action="store_true", help="restore without a newer list of erasures")
-    common(parser)
+    add_common_options(parser)
     parser.set_defaults(run=restore)
 
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from mnemolog.audit.proof.erasure_receipt import not_cleaned
 from mnemolog.cli.terminal.moments import instant
-from mnemolog.cli.terminal.options import bind_command, sub, verbs
+from mnemolog.cli.terminal.options import add_subcommand, bind_command, verbs
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.runtime.deployment import deployment, open_audit_log, operator
 from mnemolog.runtime.operator import CommandRejected, Operator
@@ -153,13 +153,17 @@ def _print_counts(counts: Counts, refused: Counts, as_of: int, *, dry: bool, as_
 def add_retention(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog retention`."""
     group = verbs(parser)
-    sweep = sub(group, "sweep", "delete now what has expired under the policies; the server does so every night")
+    sweep = add_subcommand(
+        group, "sweep", "delete now what has expired under the policies; the server does so every night"
+    )
     sweep.add_argument("--as-of", metavar="T", help="sweep as of this time; a day is all of it (default: now)")
     sweep.add_argument("--tenant", help="one tenant only")
     sweep.add_argument("--dry-run", action="store_true", help="only count what would be deleted")
-    status = sub(group, "status", "show what is hidden but not erased, and what may still contain erased data")
+    status = add_subcommand(
+        group, "status", "show what is hidden but not erased, and what may still contain erased data"
+    )
     status.add_argument("--log", action="store_true", help="also search the log for erased values")
-    report = sub(group, "report", "show what was deleted each night, and whether the report was altered")
+    report = add_subcommand(group, "report", "show what was deleted each night, and whether the report was altered")
     for command, verb in ((sweep, "sweep"), (status, "status"), (report, "report")):
         bind_command(command, _run_retention, verb=verb)
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import argparse
 
-from mnemolog.cli.terminal.options import common, runtime
+from mnemolog.cli.terminal.options import add_common_options, runtime
 from mnemolog.runtime.deployment import serve
 from mnemolog.runtime.settings.settings import Settings
 
 
 def add_serve(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog serve`."""
-    common(parser)
+    add_common_options(parser)
     parser.add_argument("--host", help="the address to listen on (default 127.0.0.1)")
     parser.add_argument("--port", help="the port to listen on (default 8080; 0 takes a free one)")
     parser.add_argument(

@@ -5,21 +5,21 @@ from __future__ import annotations
 import argparse
 
 from mnemolog.cli.access import add_credential_verbs, add_role_option
-from mnemolog.cli.terminal.options import sub, verbs
+from mnemolog.cli.terminal.options import add_subcommand, verbs
 from mnemolog.cli.terminal.tenant import add_tenant_option
 
 
 def add_tokens(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog tokens`."""
     group = verbs(parser)
-    create = sub(group, "create", "create an API token, and print it once")
+    create = add_subcommand(group, "create", "create an API token, and print it once")
     add_tenant_option(create, "the tenant whose data the token gives access to")
     create.add_argument("--name", help="its id, shown as the author of its writes for ever: name a program, no person")
     create.add_argument("--user", help="limit the token to the data of this person")
     add_role_option(create, ("program", "auditor", "admin", "eraser"), "that of --user (default without both: program)")
-    revoke = sub(group, "revoke", "revoke an API token")
+    revoke = add_subcommand(group, "revoke", "revoke an API token")
     revoke.add_argument("id", help="the token's name or id, as `tokens list` shows it")
     revoke.add_argument("--tenant", help="the token's tenant, if several have one with this id")
-    listing = sub(group, "list", "the valid tokens, and when each was last used")
+    listing = add_subcommand(group, "list", "the valid tokens, and when each was last used")
     listing.add_argument("--user", help="only tokens of this person; without it, no names are shown")
     add_credential_verbs(create, revoke, listing, "tokens")

@@ -27,7 +27,7 @@ from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.errors import KafkaError, for_code
 
 from mnemolog.audit.transfer.copying import PartitionedLog, move
-from mnemolog.cli.terminal.options import as_json, count, sub, verbs
+from mnemolog.cli.terminal.options import add_subcommand, as_json, count, verbs
 from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
@@ -58,7 +58,7 @@ async def run(settings: Settings, options: argparse.Namespace, say: Callable[[st
     admin = AIOKafkaAdminClient(bootstrap_servers=where.servers, **where.options)
     try:
         await admin.start()
-        there = await _there(admin, declared)
+        there = await _describe_declared(admin, declared)
         match options.verb:
             case "create":
                 return await _create(admin, declared, there, say)
@@ -73,7 +73,7 @@ async def run(settings: Settings, options: argparse.Namespace, say: Callable[[st
         await admin.close()
 
 
-async def _there(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
+async def _describe_declared(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
     return await describe_topics(admin, [topic.name for topic in declared])
 
 
@@ -87,7 +87,7 @@ async def _create(
     made = set()
     missing = [topic for topic in declared if topic.name not in there]
     if missing:
-        for name, code, text in (await admin.create_topics([_new(topic) for topic in missing])).topic_errors:
+        for name, code, text in (await admin.create_topics([_make_new_topic(topic) for topic in missing])).topic_errors:
             if code not in {0, _EXISTS}:
                 message = f"the topic {name} could not be created: {text or for_code(code).__name__}"
                 if code in _REFUSED:
@@ -111,7 +111,7 @@ async def _create(
 async def _all_of(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
     """Wait until the cluster shows all topics: brokers learn of new ones with a delay."""
     deadline = time.monotonic() + _WAIT
-    while len(there := await _there(admin, declared)) < len(declared):
+    while len(there := await _describe_declared(admin, declared)) < len(declared):
         if time.monotonic() > deadline:
             message = f"of {len(declared)} topics, the cluster shows {len(there)} after {_WAIT:.0f} s; try again"
             raise Unavailable(message)
@@ -119,7 +119,7 @@ async def _all_of(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> 
     return there
 
 
-def _new(topic: TopicSpec) -> NewTopic:
+def _make_new_topic(topic: TopicSpec) -> NewTopic:
     # -1 means the cluster's default. Then the client needs a list of replicas, which may be empty.
     replicas: dict[int, list[int]] | None = None if topic.replication else {}
     return NewTopic(topic.name, topic.partitions, topic.replication or -1, replicas, dict(topic.asked))
@@ -226,10 +226,12 @@ async def _copy_topics(old: Cluster, new: Cluster) -> tuple[int, int]:
 def add_topics(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog topics`."""
     group = verbs(parser)
-    create = sub(group, "create", "create missing topics; existing ones are never changed")
-    check = sub(group, "check", "compare the cluster with the declaration; exit code 1 if anything differs")
-    show = sub(group, "show", "print the topics in the cluster, with their effective settings")
-    letters = sub(group, "dead-letters", "print the newest records that were refused: their place and the reason")
+    create = add_subcommand(group, "create", "create missing topics; existing ones are never changed")
+    check = add_subcommand(group, "check", "compare the cluster with the declaration; exit code 1 if anything differs")
+    show = add_subcommand(group, "show", "print the topics in the cluster, with their effective settings")
+    letters = add_subcommand(
+        group, "dead-letters", "print the newest records that were refused: their place and the reason"
+    )
     letters.add_argument("--last", type=count, default=20, metavar="N", help="how many (default 20)")
     for command, verb in ((create, "create"), (check, "check"), (show, "show"), (letters, "dead-letters")):
         command.add_argument("--kafka", metavar="SERVERS", help="bootstrap servers, host:port, separated by commas")
@@ -237,7 +239,7 @@ def add_topics(parser: argparse.ArgumentParser) -> None:
         command.add_argument("--config", metavar="FILE", type=Path, help="a TOML file of settings")
         command.set_defaults(run=_run_topics, verb=verb, replication=0, min_insync=0, json=False)
     letters.set_defaults(run=lambda settings, options: asyncio.run(_print_dead_letters(cluster(settings), options)))
-    move = sub(
+    move = add_subcommand(
         group,
         "repartition",
         "move the log into new topics with another number of partitions; stop everything else first",

@@ -12,7 +12,7 @@ from typing import Any
 
 from mnemolog.cli.connection import add_connection_options, memory_exists, open_memory
 from mnemolog.cli.terminal.moments import instant
-from mnemolog.cli.terminal.tables import harmless
+from mnemolog.cli.terminal.tables import strip_controls
 from mnemolog.client import NotFound, UndoAnswer, UndoChange, UndoConflict, Undone
 from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.settings.settings import Settings
@@ -48,7 +48,7 @@ def _run_undo(settings: Settings, options: argparse.Namespace) -> int:
     if options.json:
         sys.stdout.write(json.dumps({"applied": options.apply, **_to_json(undo)}, default=_to_json, indent=2) + "\n")
     else:
-        sys.stdout.writelines(f"{harmless(line)}\n" for line in _format_undo(undo, applied=options.apply))
+        sys.stdout.writelines(f"{strip_controls(line)}\n" for line in _format_undo(undo, applied=options.apply))
     return 0
 
 

@@ -12,11 +12,18 @@ import sys
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
-from mnemolog.cli.terminal.options import as_json, common, count, runtime, sub, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, count, runtime, verbs
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.edge_index.folder import Identity, identity_in
 from mnemolog.projections.edge_index.index import EdgeVectors
-from mnemolog.projections.edge_index.migration import beside, drop, hand_over, is_ready, left_beside, mark_ready
+from mnemolog.projections.edge_index.migration import (
+    drop,
+    hand_over,
+    is_ready,
+    left_beside,
+    locate_other_index,
+    mark_ready,
+)
 from mnemolog.projections.vectors.reindexing import Index, IndexComparison, Reindexer
 from mnemolog.runtime.data_folder import Folder, require_folder
 from mnemolog.runtime.embedded.views import open_views
@@ -36,12 +43,14 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
         sys.stdout.write(f"{embedder.model} is the current model already\n")
         return 0
     async with AsyncExitStack() as stack:
-        vectors = EdgeVectors.open(beside(folder.vectors, wanted), model=wanted.model, dimension=wanted.dimension)
+        vectors = EdgeVectors.open(
+            locate_other_index(folder.vectors, wanted), model=wanted.model, dimension=wanted.dimension
+        )
         stack.push_async_callback(vectors.close)
         store, log = await open_views(folder), folder.log()
         stack.push_async_callback(log.close)
         stack.push_async_callback(store.close)
-        old = await _old(settings, folder, stack)
+        old = await _open_current_index(settings, folder, stack)
         with Bar() as bar:
             work = Reindexer(log, store, 1, bar.tell, 0)
             new = Index(vectors, embedder)
@@ -49,8 +58,8 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
             compared = await work.compare(new, old)
             if compared.good or options.accept:
                 await work.fill(new)
-                mark_ready(beside(folder.vectors, wanted))
-    hand_over(beside(folder.vectors, wanted))
+                mark_ready(locate_other_index(folder.vectors, wanted))
+    hand_over(locate_other_index(folder.vectors, wanted))
     return _print_comparison(compared, options.model, ready=is_ready(folder.vectors, wanted))
 
 
@@ -64,7 +73,7 @@ def _drop_in_folder(folder: Folder) -> int:
     return 0
 
 
-async def _old(settings: Settings, folder: Folder, stack: AsyncExitStack) -> Index | None:
+async def _open_current_index(settings: Settings, folder: Folder, stack: AsyncExitStack) -> Index | None:
     """Return the current index, if no server has it open and the settings name its model."""
     held = identity_in(folder.vectors)
     if held is None:
@@ -99,16 +108,18 @@ def _print_comparison(compared: IndexComparison, model: str, *, ready: bool) -> 
 def add_vectors(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog vectors`."""
     group = verbs(parser)
-    migrate = sub(group, "migrate", "build an index for another model beside the current one, then use it")
+    migrate = add_subcommand(group, "migrate", "build an index for another model beside the current one, then use it")
     migrate.add_argument("--model", required=True, help="the embedding model, as MNEMOLOG_MODEL would name it")
     migrate.add_argument("--accept", action="store_true", help="use the new index even if it finds less")
     migrate.add_argument("--drop", action="store_true", help="only remove indexes that are not in use")
-    common(migrate)
+    add_common_options(migrate)
     runtime(migrate, "where the index is")
     migrate.set_defaults(run=_run_vectors)
-    recall = sub(group, "recall", "measure how much a Qdrant server's approximate index finds, for the largest owners")
+    recall = add_subcommand(
+        group, "recall", "measure how much a Qdrant server's approximate index finds, for the largest owners"
+    )
     recall.add_argument("--samples", type=count, default=50, metavar="N", help="queries of each kind (default 50)")
-    common(recall)
+    add_common_options(recall)
     as_json(recall)
     recall.set_defaults(run=_run_recall)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from mnemolog.cli.terminal.options import common
+from mnemolog.cli.terminal.options import add_common_options
 from mnemolog.runtime.settings.settings import Settings
 
 
@@ -12,7 +12,7 @@ def add_worker(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog worker`."""
     roles = ["router", "sequencer", "projector", "vectors", "retention", "extraction", "audit", "all"]
     parser.add_argument("role", choices=roles, help="what this process does")
-    common(parser)
+    add_common_options(parser)
     parser.set_defaults(run=_run_worker)
 
 

@@ -214,7 +214,7 @@ class AsyncMemory:
 
     async def people(self, *, prefix: str | None = None) -> builtins.list[Person]:
         """Return the users about whom there is data, by name; with `prefix`, those whose names begin so."""
-        return await self._all(lambda after: requests.people(after, prefix))
+        return await self._read_all_pages(lambda after: requests.people(after, prefix))
 
     async def forget(self, *, user: Name, idempotency_key: str | None = None) -> Forgotten:
         """Erase all data about a user, of all agents: memories, conversations, sessions, credentials.
@@ -237,7 +237,7 @@ class AsyncMemory:
         self, *, user: Name | None = None, agent: Name | None = None
     ) -> builtins.list[ConversationSummary]:
         """Return a user's conversations, the one with the newest message first."""
-        return await self._all(partial(requests.conversations, user=user, agent=agent))
+        return await self._read_all_pages(partial(requests.conversations, user=user, agent=agent))
 
     async def search_messages(  # noqa: PLR0913 -- what can be asked for, by name
         self,
@@ -274,7 +274,7 @@ class AsyncMemory:
 
     async def answers(self, id: Name) -> builtins.list[Message]:  # noqa: A002
         """Return the messages that were added with this memory, or message, in `given`. Raises NotFound."""
-        return await self._all(partial(recall.list_answers, id))
+        return await self._read_all_pages(partial(recall.list_answers, id))
 
     # ---- the end -----------------------------------------------------------------------------------------------------
 
@@ -292,7 +292,7 @@ class AsyncMemory:
         """Close it."""
         await self.close()
 
-    async def _all(self, request: Callable[[str | None], ClientRequest[Page[T]]]) -> builtins.list[T]:
+    async def _read_all_pages(self, request: Callable[[str | None], ClientRequest[Page[T]]]) -> builtins.list[T]:
         """Return the entries of all pages. `request` takes the `next` of the page before, None for the first."""
         page = await self.send(request(None))
         found = builtins.list(page)
@@ -332,7 +332,7 @@ class AsyncConversation:
         self, memory: AsyncMemory, name: Name, user: Name | None, agent: Name, title: str | None = None
     ) -> None:
         """Use `AsyncMemory.conversation` to get one."""
-        self._send, self._all = memory.send, memory._all  # noqa: SLF001 -- a part of it
+        self._send, self._read_all_pages = memory.send, memory._read_all_pages  # noqa: SLF001 -- a part of it
         self._title = title
         self._whose = {"user": user, "agent": agent}
         self.name = name if isinstance(name, str) else requests.format_name("name", name)
@@ -381,7 +381,7 @@ class AsyncConversation:
                 return await self._send(requests.messages(self.name, self._whose, last=last))
             except TooLarge:
                 return (await self.messages())[-last:]
-        return await self._all(partial(requests.messages_after, self.name, self._whose))
+        return await self._read_all_pages(partial(requests.messages_after, self.name, self._whose))
 
     async def learn(self, *, failed: bool = False) -> Learned:
         """Have the language model turn the unread messages into memories; with `failed`, also those it has failed on.

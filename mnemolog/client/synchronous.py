@@ -213,7 +213,7 @@ class Memory:
 
     def people(self, *, prefix: str | None = None) -> builtins.list[Person]:
         """Return the users about whom there is data, by name; with `prefix`, those whose names begin so."""
-        return self._all(lambda after: requests.people(after, prefix))
+        return self._read_all_pages(lambda after: requests.people(after, prefix))
 
     def forget(self, *, user: Name, idempotency_key: str | None = None) -> Forgotten:
         """Erase all data about a user, of all agents: memories, conversations, sessions, credentials.
@@ -236,7 +236,7 @@ class Memory:
         self, *, user: Name | None = None, agent: Name | None = None
     ) -> builtins.list[ConversationSummary]:
         """Return a user's conversations, the one with the newest message first."""
-        return self._all(partial(requests.conversations, user=user, agent=agent))
+        return self._read_all_pages(partial(requests.conversations, user=user, agent=agent))
 
     def search_messages(  # noqa: PLR0913 -- what can be asked for, by name
         self,
@@ -271,7 +271,7 @@ class Memory:
 
     def answers(self, id: Name) -> builtins.list[Message]:  # noqa: A002
         """Return the messages that were added with this memory, or message, in `given`. Raises NotFound."""
-        return self._all(partial(recall.list_answers, id))
+        return self._read_all_pages(partial(recall.list_answers, id))
 
     # ---- the end -----------------------------------------------------------------------------------------------------
 
@@ -289,7 +289,7 @@ class Memory:
         """Close it."""
         self.close()
 
-    def _all(self, request: Callable[[str | None], ClientRequest[Page[T]]]) -> builtins.list[T]:
+    def _read_all_pages(self, request: Callable[[str | None], ClientRequest[Page[T]]]) -> builtins.list[T]:
         """Return the entries of all pages. `request` takes the `next` of the page before, None for the first."""
         page = self.send(request(None))
         found = builtins.list(page)
@@ -327,7 +327,7 @@ class Conversation:
 
     def __init__(self, memory: Memory, name: Name, user: Name | None, agent: Name, title: str | None = None) -> None:
         """Use `Memory.conversation` to get one."""
-        self._send, self._all = memory.send, memory._all  # noqa: SLF001 -- a part of it
+        self._send, self._read_all_pages = memory.send, memory._read_all_pages  # noqa: SLF001 -- a part of it
         self._title = title
         self._whose = {"user": user, "agent": agent}
         self.name = name if isinstance(name, str) else requests.format_name("name", name)
@@ -374,7 +374,7 @@ class Conversation:
                 return self._send(requests.messages(self.name, self._whose, last=last))
             except TooLarge:
                 return self.messages()[-last:]
-        return self._all(partial(requests.messages_after, self.name, self._whose))
+        return self._read_all_pages(partial(requests.messages_after, self.name, self._whose))
 
     def learn(self, *, failed: bool = False) -> Learned:
         """Have the language model turn the unread messages into memories; with `failed`, also those it has failed on.

@@ -146,13 +146,13 @@ def decide(
     if isinstance(decision, Rejected):
         return decision
     opens = type(envelope.command) in OPENS or isinstance(decision[0].payload, memory.MemoryAdded)
-    if rules.unique_ids and opens and _there(seen, case, decision[0]):
+    if rules.unique_ids and opens and _is_id_taken(seen, case, decision[0]):
         detail = "its secret has made this id before; send it again with 32 random bytes of its own"
         return Rejected(Reason.INVALID, detail)
     return _seal_drafts(seen, case, decision, source, envelope.trace)
 
 
-def _there(seen: StateReader, case: DecisionContext, made: Draft) -> bool:
+def _is_id_taken(seen: StateReader, case: DecisionContext, made: Draft) -> bool:
     """Tell whether the id that a command makes is there already; that of an ended stream is."""
     if seen.slot(case.slot).last // 1_000 < case.at // 1_000:
         return False  # no id of this slot is of this millisecond yet

@@ -37,7 +37,7 @@ from mnemolog.domain.erasure.ranges import Erase, Erased, ThingTarget
 from mnemolog.domain.integrity import hash_chain
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import Command
-from mnemolog.domain.values.streams import kind_of, single, stream, tenant_of
+from mnemolog.domain.values.streams import kind_of, name_singleton, stream, tenant_of
 from mnemolog.domain.values.times import from_text
 
 WORKERS = "worker/"
@@ -138,7 +138,7 @@ def _same_first_fact(seen: StateReader, first: Answered, tenant: str, command: C
         case space.UpdateSpace() | space.DeleteSpace():
             return first.stream == stream(tenant, "space", command.target.space)
         case policy.SetRetention():
-            return first.stream == single(tenant, "policy")
+            return first.stream == name_singleton(tenant, "policy")
         case (
             access.CreateClient()
             | access.RevokeClient()
@@ -147,7 +147,7 @@ def _same_first_fact(seen: StateReader, first: Answered, tenant: str, command: C
             | access.CreateKey()
             | access.RevokeKey()
         ):
-            return first.stream == single(tenant, "access") and first.about == access.target_mark(seen, command)
+            return first.stream == name_singleton(tenant, "access") and first.about == access.target_mark(seen, command)
         case _:
             return _same_owner(seen, first, tenant, command)
 

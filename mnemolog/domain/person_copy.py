@@ -60,7 +60,8 @@ def _lines(copy: Mapping[str, Any]) -> Iterator[str]:
             emitter = event["emitter"].get("id") or event["emitter"]["type"]
             yield f"- {_day(event)}  {emitter}: {event['body'].get('content', '')}"
             yield from (
-                f"  until {_day(old, 'until')}: {old['body'].get('content', '')}" for old in _old(event, "body")
+                f"  until {_day(old, 'until')}: {old['body'].get('content', '')}"
+                for old in _list_earlier_values(event, "body")
             )
         yield ""
     if copy.get("searches"):
@@ -79,7 +80,7 @@ def _by_agent(title: str, rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
             said = f"{row['role'].lower()}: " if "role" in row else ""
             state = row.get("retired") or ("withdrawn" if row.get("withdrawn") else None)
             yield f"- {_day(row)}  {said}{row['content']}" + (f" ({state})" if state else "")
-            for old in _old(row, "content"):
+            for old in _list_earlier_values(row, "content"):
                 yield f"  until {_day(old, 'until')}: {old['content']}"
         yield ""
 
@@ -89,7 +90,7 @@ def _format_heading(title: str) -> Iterator[str]:
     yield "-" * len(title)
 
 
-def _old(row: Mapping[str, Any], field: str) -> Sequence[Mapping[str, Any]]:
+def _list_earlier_values(row: Mapping[str, Any], field: str) -> Sequence[Mapping[str, Any]]:
     return [old for old in row.get("earlier", ()) if field in old]
 
 

@@ -104,13 +104,13 @@ def json_of(raw: bytes) -> Any:
     try:
         return json.loads(text)
     except json.JSONDecodeError as error:
-        raise Malformed(why(error)) from None
+        raise Malformed(explain_json_error(error)) from None
     except RecursionError:
         message = "it is nested too deep"
         raise Malformed(message) from None
 
 
-def why(error: json.JSONDecodeError, line: int = 1) -> str:
+def explain_json_error(error: json.JSONDecodeError, line: int = 1) -> str:
     """Say what is wrong with JSON that begins in a line, and where, without a word of it."""
     at = error.doc[error.pos : error.pos + 1]
     cause = error.msg[:1].lower() + error.msg[1:]

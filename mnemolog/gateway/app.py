@@ -72,7 +72,7 @@ class _Name(Convertor[str]):
 
 
 register_url_convertor("name", _Name())
-Enters = Callable[[Gateway, Request, AuthScheme], Awaitable[Principal]]
+IdentifyCaller = Callable[[Gateway, Request, AuthScheme], Awaitable[Principal]]
 """Returns who sends a request. Raises Problem if the credentials are missing or invalid."""
 _CREDENTIALS = ("client/", "token/")
 """How the actors begin whose last use is kept: users of an OIDC issuer are not watched."""
@@ -180,11 +180,14 @@ def _console(gateway: Gateway) -> list[Route]:
     asked = (*NATIVE, *SAP, *AUDIT, *CHANGES, *OVERVIEW, *FORGETTING, *PEOPLE)
     mounted = [replace(one, path=API + one.path) for one in asked if one.entrance != "open"]
     headers = {**files.HEADERS, "cache-control": "no-store"}
-    return [*files.routes(), *_routes(gateway, [*door.operations(), *mounted], door.enters, headers)]
+    return [*files.routes(), *_routes(gateway, [*door.operations(), *mounted], door.identify_caller, headers)]
 
 
 def _routes(
-    gateway: Gateway, table: Sequence[Operation], enters: Enters = authenticate, always: Mapping[str, str] | None = None
+    gateway: Gateway,
+    table: Sequence[Operation],
+    identify_caller: IdentifyCaller = authenticate,
+    always: Mapping[str, str] | None = None,
 ) -> list[Route]:
     """Return one route for each path, so that a 405 lists all methods of the path.
 
@@ -195,7 +198,11 @@ def _routes(
         by_path.setdefault(operation.path, {})[operation.method] = operation
     longest_first = sorted(by_path.items(), key=lambda item: -item[0].count("/"))
     return [
-        Route(_NAMED.sub(r"{\1:name}", path), _Endpoint(gateway, methods, enters, always or {}), methods=list(methods))
+        Route(
+            _NAMED.sub(r"{\1:name}", path),
+            _Endpoint(gateway, methods, identify_caller, always or {}),
+            methods=list(methods),
+        )
         for path, methods in longest_first
     ]
 
@@ -204,11 +211,15 @@ class _Endpoint:
     """The operations of a path, as an ASGI app: Starlette wraps functions, which takes time for each request."""
 
     def __init__(
-        self, gateway: Gateway, methods: Mapping[str, Operation], enters: Enters, always: Mapping[str, str]
+        self,
+        gateway: Gateway,
+        methods: Mapping[str, Operation],
+        identify_caller: IdentifyCaller,
+        always: Mapping[str, str],
     ) -> None:
         self._gateway = gateway
         self._methods = methods
-        self._enters = enters
+        self._identify_caller = identify_caller
         self._always = always
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -223,7 +234,7 @@ class _Endpoint:
         request.scope[parsing.BODY_FIELDS] = (operation.body or {}).get("properties", ())
         headers = dict(self._always)
         try:
-            principal = await self._enters(gateway, request, operation.entrance)
+            principal = await self._identify_caller(gateway, request, operation.entrance)
             if operation.entrance != "open":
                 if gateway.ports.recorder is not None and principal.actor.startswith(_CREDENTIALS):
                     gateway.ports.recorder.record_use(principal.tenant, principal.actor)
@@ -252,7 +263,7 @@ class _Endpoint:
         async with aclosing(chunks):
             async for chunk in chunks:
                 try:
-                    await self._enters(self._gateway, request, operation.entrance)
+                    await self._identify_caller(self._gateway, request, operation.entrance)
                 except (ServiceError, Unavailable):
                     return  # the client connects again, and learns why
                 yield chunk

@@ -104,7 +104,7 @@ async def metrics(call: Call) -> Response:
     settings = call.gateway.settings
     if settings.no_auth:
         refuse_foreign(call.request, any_host=settings.no_auth_anywhere)
-    elif not opens(settings.metrics_token, call.request.headers.get("authorization", "")):
+    elif not has_metrics_token(settings.metrics_token, call.request.headers.get("authorization", "")):
         detail = "send 'Authorization: Bearer …' with the token that MNEMOLOG_METRICS_TOKEN names"
         if not settings.metrics_token:
             detail = "the figures are of all tenants, and closed until MNEMOLOG_METRICS_TOKEN names a token for them"
@@ -114,7 +114,7 @@ async def metrics(call: Call) -> Response:
     return Response(await call.gateway.metrics(), media_type=_TEXT)
 
 
-def opens(token: str, authorization: str) -> bool:
+def has_metrics_token(token: str, authorization: str) -> bool:
     """Return whether an `Authorization` header has the token for the metrics. Without a token, none has."""
     scheme, _, given = authorization.strip().partition(" ")
     return bool(token) and scheme.lower() == "bearer" and hmac.compare_digest(given.strip().encode(), token.encode())

@@ -170,14 +170,14 @@ def query(request: Request) -> dict[str, list[str]]:
     return found
 
 
-def last(parameters: dict[str, list[str]], name: str) -> str | None:
+def get_last_value(parameters: dict[str, list[str]], name: str) -> str | None:
     """Return the value of a parameter, the last one if it was repeated."""
     return parameters[name][-1] if name in parameters else None
 
 
 def parse_int(parameters: dict[str, list[str]], name: str, *, least: int, most: int | None = None) -> int | None:
     """Return a whole number from the query, or None if it is absent."""
-    text = last(parameters, name)
+    text = get_last_value(parameters, name)
     if text is None:
         return None
     digits = text.removeprefix("-")

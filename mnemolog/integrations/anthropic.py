@@ -172,7 +172,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
     async def _view_directory(self, path: str) -> str:
         files = await self._list_files(path)
         if not files and path != _ROOT:
-            raise _absent(path)
+            raise _missing_path_error(path)
         sizes: dict[str, int] = {path: 0}
         for file in files:
             size, parts = len(_get_text(file).encode()), str(file.key)[len(path) + 1 :].split("/")
@@ -189,14 +189,14 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         file = await self._file(path)
         files = await self._list_files(path) if file is None else [file]
         if not files:
-            raise _absent(path)
+            raise _missing_path_error(path)
         return files
 
     async def _open_for_edit(self, named: str) -> tuple[str, Entry]:
         path = _parse_path(named)
         file = await self._file(path)
         if file is None:
-            raise _absent(path)
+            raise _missing_path_error(path)
         self._check_unchanged(file)
         return path, file
 
@@ -279,7 +279,7 @@ def _parse_path(named: str) -> str:
     raise ToolError(message)
 
 
-def _absent(path: str) -> ToolError:
+def _missing_path_error(path: str) -> ToolError:
     return ToolError(f"The path {path} does not exist. Please provide a valid path.")
 
 

@@ -77,14 +77,14 @@ class IssuerKeys:
 
     async def _fetch_all(self) -> None:
         try:
-            self._known = usable(await self._fetch())
+            self._known = select_usable_keys(await self._fetch())
         except (OSError, ValueError, TypeError) as error:
             _log.warning("the issuer's keys could not be fetched: %s", error)
         else:
             self._fetched = time.monotonic()
 
 
-def usable(found: Mapping[str, Any]) -> dict[str | None, jwt.PyJWK]:
+def select_usable_keys(found: Mapping[str, Any]) -> dict[str | None, jwt.PyJWK]:
     """Return the keys for checking signatures, by id. A single key is also used for tokens that name none.
 
     Raises ValueError, TypeError.

@@ -68,7 +68,7 @@ class IssuerProvider:
         try:
             return await fetch_json(url, self._context, form, headers)
         except (OSError, ValueError) as error:
-            raise _away(error) from None
+            raise _report_unavailable(error) from None
 
     async def _description(self) -> Mapping[str, Any]:
         async with self._fetching:
@@ -83,12 +83,12 @@ class IssuerProvider:
                 for name in ("authorization_endpoint", "token_endpoint"):
                     get_endpoint(found, name)
             except (OSError, ValueError) as error:
-                raise _away(error) from None
+                raise _report_unavailable(error) from None
             self._described, self._fetched, self._tried = found, time.monotonic(), float("-inf")
             return found
 
 
-def _away(error: Exception) -> Unavailable:
+def _report_unavailable(error: Exception) -> Unavailable:
     """Log why nobody can sign in at the issuer, and return the error to raise."""
     _log.warning("nobody can sign in at the issuer: %s", error)
     return Unavailable()

@@ -41,10 +41,10 @@ class IdleLearning:
             before = self._clock() - self._idle
             waiting, self._cursors[one] = await self._provenance.find_waiting(one, before, self._cursors.get(one))
             for talk in waiting:
-                if not await self._try(talk, before):
+                if not await self._try_learning(talk, before):
                     break
 
-    async def _try(self, talk: WaitingConversation, before: int) -> bool:
+    async def _try_learning(self, talk: WaitingConversation, before: int) -> bool:
         """Learn unless the conversation rests. Return False if others would fare no better now."""
         backoff = self._backoffs.setdefault(hash(talk), Backoff())
         if backoff.resting:

@@ -30,7 +30,7 @@ _PATIENCE = 3 * 86_400
 """Seconds until a waiting index is deleted: there may be a weekend between the migration and the restart."""
 
 
-def beside(folder: Path, wanted: Identity) -> Path:
+def locate_other_index(folder: Path, wanted: Identity) -> Path:
     """Return the folder where the index of another model is, or where it is to be created."""
     digest = hashlib.sha256(f"{wanted.model}\n{wanted.dimension}".encode()).hexdigest()[:12]
     # An existing index is found by its identity, even if its model had another path then.
@@ -58,7 +58,7 @@ def hand_over(made: Path) -> None:
 
 def is_ready(folder: Path, wanted: Identity) -> bool:
     """Return whether a complete index of this model is waiting beside the folder."""
-    made = beside(folder, wanted)
+    made = locate_other_index(folder, wanted)
     return (made / _READY).exists() and identity_in(made) == wanted
 
 
@@ -70,7 +70,7 @@ def take_over(folder: Path, wanted: Identity) -> bool:
     """
     if identity_in(folder) == wanted or not is_ready(folder, wanted):
         return False
-    made = beside(folder, wanted)
+    made = locate_other_index(folder, wanted)
     with _lock_to_move(folder, made):
         shutil.rmtree(folder, ignore_errors=True)
         made.rename(folder)

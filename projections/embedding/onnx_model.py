@@ -206,7 +206,7 @@ class OnnxEmbedder:
         order = sorted(range(len(windows)), key=lengths.__getitem__)
         rows = np.empty((len(windows), self._export.dimension), dtype=np.float32)
         states: dict[int, Matrix] = {}
-        most, most_tokens = self._even(len(windows), sum(lengths), lot)
+        most, most_tokens = self._balance_lots(len(windows), sum(lengths), lot)
         lots = deque(pack_batches(order, [lengths[index] for index in order], most, most_tokens))
 
         def work() -> bool:
@@ -237,7 +237,7 @@ class OnnxEmbedder:
                 helper.result()
         return rows, [states[index] for index in sorted(states)]
 
-    def _even(self, windows: int, tokens: int, lot: int) -> tuple[int, int]:
+    def _balance_lots(self, windows: int, tokens: int, lot: int) -> tuple[int, int]:
         """Return the most windows and tokens of a lot, so that all threads get the same number of lots of one size."""
         lots = max(-(-windows // LOT), -(-tokens // lot))
         if lots > 1:

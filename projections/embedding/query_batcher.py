@@ -54,7 +54,7 @@ class QueryBatcher:
     async def _work(self) -> None:
         """Embed batches until no query waits."""
         try:
-            while taken := self._next():
+            while taken := self._take_batch():
                 await self._batch(taken)
         finally:
             self._busy -= 1  # no await since the queue was found empty
@@ -74,7 +74,7 @@ class QueryBatcher:
             for one, encoding in zip(taken, encodings, strict=True):
                 _settle(one, encoding)
 
-    def _next(self) -> list[_PendingQuery]:
+    def _take_batch(self) -> list[_PendingQuery]:
         """Return the next batch: the longest waiting queries. A long query is alone; abandoned ones are dropped."""
         taken: list[_PendingQuery] = []
         while self._waiting and len(taken) < _MOST:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from qdrant_client import AsyncQdrantClient
 
-from mnemolog.domain.ports.audit import OnProgress, silent
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.ports.storage import Embedder, Log, Store
 from mnemolog.projections.qdrant_index.client import Collection, count_from_now, prepare, resolve_alias
 from mnemolog.projections.qdrant_index.index import QdrantVectors
@@ -48,7 +48,7 @@ class Migration:
         old: IndexedModel | None,
         new: IndexedModel,
         partitions: int,
-        told: OnProgress = silent,
+        told: OnProgress = ignore_progress,
         *,
         seed: int = 0,
     ) -> None:

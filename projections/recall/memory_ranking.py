@@ -20,7 +20,7 @@ from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.recall.query import weigh_query
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.owners import TextVersion, WordMatches
-from mnemolog.projections.words.scoring import Texts, best
+from mnemolog.projections.words.scoring import Texts, select_best
 
 _BY_MEANING, _BY_WORDS = 3, 2
 """Candidates for each wanted memory. If these are too few, more are read."""
@@ -94,7 +94,7 @@ class MemoryRanking:
     async def _score_both(self, query: Encoding | None, wanted: int) -> tuple[list[Candidate], bool]:
         """Return the best by meaning and the best by words, and whether there are no others."""
         words, threshold = self._words, self._question.threshold
-        places = best(
+        places = select_best(
             words.scores, _BY_WORDS * wanted, None if words.meeting is None else np.flatnonzero(words.meeting)
         )
         names = self._name([*places, *words.identical[:wanted]])

@@ -55,7 +55,7 @@ class MessageRanking:
 
         matched = (words > 0) | self._identical | (table.embedded if self._query else False)
         self._scores: Scores = np.where(self._wanted & matched, scores, -np.inf)
-        self._candidates = _first(self._scores, WEIGHTS.candidates)
+        self._candidates = _select_top(self._scores, WEIGHTS.candidates)
 
     def needs_tokens(self) -> list[int]:
         """Return the messages whose token vectors `rescore` uses: the first candidates and their neighbours."""
@@ -85,7 +85,7 @@ class MessageRanking:
         if self._question.neighbours:
             adjacent = np.append(scores, -np.inf)[self._neighbours[[PREVIOUS, NEXT]]].max(axis=0)
             scores = np.where(self._wanted, np.maximum(scores, adjacent + WEIGHTS.adjacent), scores)
-        places = _first(scores, count)
+        places = _select_top(scores, count)
         return list(zip(places.tolist(), scores[places].tolist(), strict=True))
 
 
@@ -149,7 +149,7 @@ def score_conversation(table: MessageTable, scores: Scores) -> Scores:
     return WEIGHTS.conversation * np.take(best, table.conversation)
 
 
-def _first(scores: Scores, count: int) -> Places:
+def _select_top(scores: Scores, count: int) -> Places:
     """Return the positions of the highest finite scores, best first, the newer of equal ones first."""
     least = np.partition(scores, -count)[-count] if count < len(scores) else -np.inf
     places = np.flatnonzero((scores >= least) & np.isfinite(scores))[::-1]

@@ -102,7 +102,7 @@ class RedisFiles:
             async with asyncio.timeout(_PATIENCE):
                 await self._rewrite()
         except (Unavailable, TimeoutError) as error:
-            self._suffer(error)
+            self._report_trouble(error)
             return False
         await self._wire.run(_DONE, [self._mark], drops or b"", begun)
         self.trouble = None
@@ -149,7 +149,7 @@ class RedisFiles:
             return True
         return bool(value)
 
-    def _suffer(self, error: Exception) -> None:
+    def _report_trouble(self, error: Exception) -> None:
         said = f"Redis did not rewrite its files: {str(error) or 'it took too long'}"
         if said != self.trouble:
             _log.warning("%s; erased data may still be in them, see docs/erasure.md", said)

@@ -90,7 +90,7 @@ def unpack_fields(row: bytes, key: str) -> dict[str, Any]:
         names = [_NAMES.get(name) or canonical_json.reread(name) for name in parts[1::2]]
         return dict(zip(names, canonical_json.reread(b"[%b]" % b",".join(parts[2::2])), strict=True))
     except ValueError:
-        raise _unreadable() from None
+        raise _corruption_error() from None
 
 
 def unpack_places(row: bytes) -> Places:
@@ -99,7 +99,7 @@ def unpack_places(row: bytes) -> Places:
         text = zlib.decompressobj(_WINDOW, _DICTIONARY).decompress(row.partition(_END)[2])
         return {family: (index, score) for family, (index, score) in canonical_json.reread(text).items()}
     except (ValueError, zlib.error):
-        raise _unreadable() from None
+        raise _corruption_error() from None
 
 
 @lru_cache(1_024)
@@ -142,5 +142,5 @@ def _pack_value(value: Any) -> bytes:
     return canonical_json.plain(value) if type(value) is str else canonical_json.dumps(value)
 
 
-def _unreadable() -> Corrupt:
+def _corruption_error() -> Corrupt:
     return Corrupt("a row in Redis was changed by another program: run mnemolog projections rebuild")

@@ -124,7 +124,7 @@ class RedisStore:
                 self._versions.follow(partition, stored)
             elif stored is not None or not await self._versions.refresh_version(partition):
                 return None if stored == redis_discard.DISCARDED else stored
-        raise _restless(partition)
+        raise _moving_error(partition)
 
     async def discard(self, partition: int) -> None:
         """Refuse reads of a partition until it is filled again. The next `apply` deletes the old rows first."""
@@ -263,7 +263,7 @@ class RedisStore:
                 need = "the end of the log is not known yet" if wanted is None else f"offset {wanted} is needed"
                 message = f"the projection of partition {partition} is being refilled: it has {has}, {need}; try again"
                 raise Unavailable(message)
-        raise _restless(partition)
+        raise _moving_error(partition)
 
 
 class _Scan:
@@ -348,5 +348,5 @@ async def _write(link: Link, names: Names, ops: Sequence[Op], start: int, checkp
     return await link.transaction([*commands, ("SET", names.checkpoint, text_of(checkpoint))]) is not None
 
 
-def _restless(partition: int) -> Unavailable:
+def _moving_error(partition: int) -> Unavailable:
     return Unavailable(f"partition {partition} is moving between versions of the projections; try again")

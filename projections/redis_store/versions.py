@@ -113,7 +113,7 @@ def parse_checkpoint(text: bytes | None) -> Checkpoint | str | None:
     return Checkpoint(int(offset), Position.parse(position)) if CURRENT in said else DISCARDED
 
 
-def _far(checkpoint: Checkpoint | None) -> int:
+def _get_offset(checkpoint: Checkpoint | None) -> int:
     """Return the offset of a checkpoint. A partition without facts has no checkpoint, which counts as 0."""
     return checkpoint.offset if checkpoint else 0
 
@@ -195,7 +195,7 @@ class RedisVersions:
             if here == new:
                 await link.ask(("UNWATCH",))
                 return True
-            if isinstance(here, str) or isinstance(there, str) or _far(there) < _far(here):
+            if isinstance(here, str) or isinstance(there, str) or _get_offset(there) < _get_offset(here):
                 await link.ask(("UNWATCH",))
                 return False
             return await link.transaction([("SET", keys[0], _MOVED + new)]) is not None

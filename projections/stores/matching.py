@@ -17,10 +17,10 @@ _METADATA = "metadata"
 
 def fits(row: Row, matches: Sequence[Match]) -> bool:
     """Return whether a row meets all conditions. A field that is not a text never matches."""
-    return all(_one(row, match) for match in matches)
+    return all(_meets_match(row, match) for match in matches)
 
 
-def _one(row: Row, match: Match) -> bool:
+def _meets_match(row: Row, match: Match) -> bool:
     if match.condition is not None:
         return match.condition.holds(read_metadata(row))
     value = row.get(match.field)

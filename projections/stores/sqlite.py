@@ -193,7 +193,7 @@ class SqliteStore:
         after: tuple[int, str] | None,
     ) -> Sequence[tuple[int, str, Row]]:
         order = "DESC" if newest_first else "ASC"
-        where, traces = _where(matches)
+        where, traces = _build_where(matches)
         if after is not None:
             sign = "<" if newest_first else ">"
             where = f" AND p.score {sign}= ? AND (p.score, r.key) {sign} (?, ?){where}"
@@ -234,7 +234,7 @@ class SqliteStore:
     async def count(self, partition: int, index: str, matches: Sequence[Match] = ()) -> int:
         """Return the number of rows in an index that match."""
         del partition
-        where, traces = _where(matches)
+        where, traces = _build_where(matches)
 
         def read(database: sqlite3.Connection) -> int:
             if not matches:
@@ -347,7 +347,7 @@ def distrust(database: sqlite3.Connection) -> None:
     database.execute("INSERT OR REPLACE INTO view_meta VALUES (?, '')", (_DISTRUSTED,))
 
 
-def _where(matches: Sequence[Match]) -> tuple[str, list[str]]:
+def _build_where(matches: Sequence[Match]) -> tuple[str, list[str]]:
     """Return an SQL condition that excludes most rows that do not match, without parsing their JSON."""
     return " AND instr(r.fields, ?) > 0" * len(matches), [trace(match) for match in matches]
 

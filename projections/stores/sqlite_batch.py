@@ -96,7 +96,7 @@ class Batch:
         self._store()
         lists = [(list_number(op.key), op.offsets) for op in ops if isinstance(op, Append)]
         entries = [(number, offset) for number, offsets in lists for offset in offsets]
-        self._many("INSERT OR IGNORE INTO view_offsets VALUES (?, ?)", entries)
+        self._execute_many("INSERT OR IGNORE INTO view_offsets VALUES (?, ?)", entries)
 
     # ---- 1. what there is --------------------------------------------------------------------------------------------
 
@@ -156,7 +156,7 @@ class Batch:
         (number,) = self._db.execute("SELECT coalesce(max(id), 0) + 1 FROM view_rows").fetchone()
         return int(number)
 
-    def _many(self, sql: str, rows: list[Any]) -> None:
+    def _execute_many(self, sql: str, rows: list[Any]) -> None:
         if rows:
             self._db.executemany(sql, rows)
 
@@ -189,19 +189,19 @@ class Batch:
                 if row.stood.get(family) != (index, score):
                     taken.append((index, score, row.number, family))
                     grown[index] = grown.get(index, 0) + 1
-        self._many('DELETE FROM view_places WHERE "row" = ? AND family = ?', left)
-        self._many('DELETE FROM view_places WHERE "row" = ?', bare)
-        self._many('DELETE FROM view_attachments WHERE "row" = ?', gone)
-        self._many("DELETE FROM view_rows WHERE id = ?", gone)
-        self._many("UPDATE view_rows SET fields = ?, checksum = ? WHERE id = ?", changed)
-        self._many("INSERT INTO view_rows (id, key, fields, checksum) VALUES (?, ?, ?, ?)", fresh)
-        self._many("INSERT INTO view_places VALUES (?, ?, ?, ?)", taken)
-        self._many(
+        self._execute_many('DELETE FROM view_places WHERE "row" = ? AND family = ?', left)
+        self._execute_many('DELETE FROM view_places WHERE "row" = ?', bare)
+        self._execute_many('DELETE FROM view_attachments WHERE "row" = ?', gone)
+        self._execute_many("DELETE FROM view_rows WHERE id = ?", gone)
+        self._execute_many("UPDATE view_rows SET fields = ?, checksum = ? WHERE id = ?", changed)
+        self._execute_many("INSERT INTO view_rows (id, key, fields, checksum) VALUES (?, ?, ?, ?)", fresh)
+        self._execute_many("INSERT INTO view_places VALUES (?, ?, ?, ?)", taken)
+        self._execute_many(
             "UPDATE view_indexes SET size = size + ? WHERE id = ?", [(by, index) for index, by in grown.items() if by]
         )
         # A name holds what callers wrote (agents, groups), so it goes with the last row that it ranks.
         shrunk = [(index,) for index, by in grown.items() if by <= 0]
-        self._many("DELETE FROM view_indexes WHERE id = ? AND size = 0", shrunk)
+        self._execute_many("DELETE FROM view_indexes WHERE id = ? AND size = 0", shrunk)
 
 
 def _fields(row: _TouchedRow) -> dict[str, Any]:

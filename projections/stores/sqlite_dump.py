@@ -42,7 +42,7 @@ class SqliteDump:
         """Yield rows with their places."""
         del partition
         if only is not None:
-            for identifier, key, fields in _each(self._db, f"{_ROWS} WHERE key = ?", only):
+            for identifier, key, fields in _select_each(self._db, f"{_ROWS} WHERE key = ?", only):
                 places = self._db.execute(f"{_PLACES} WHERE r.id = ?", (identifier,))
                 yield StoredRow(key, fields, _places(places))
             return
@@ -63,7 +63,7 @@ class SqliteDump:
         del partition
         found: Iterable[tuple[int, str, int]] = self._db.execute("SELECT id, name, size FROM view_indexes")
         if only is not None:
-            found = _each(self._db, "SELECT id, name, size FROM view_indexes WHERE name = ?", only)
+            found = _select_each(self._db, "SELECT id, name, size FROM view_indexes WHERE name = ?", only)
         for identifier, name, size in found:
             members = self._db.execute(_MEMBERS, (identifier,))
             yield StoredIndex(name, digest_members(members), size)
@@ -83,6 +83,6 @@ def _places(found: Iterable[tuple[int, str, str | None, int]]) -> dict[str, tupl
     return {family: (index or "", score) for _, family, index, score in found}
 
 
-def _each(database: sqlite3.Connection, sql: str, values: Iterable[str]) -> Iterator[tuple[int, str, Any]]:
+def _select_each(database: sqlite3.Connection, sql: str, values: Iterable[str]) -> Iterator[tuple[int, str, Any]]:
     for value in values:
         yield from database.execute(sql, (value,))

@@ -132,7 +132,7 @@ class Indexer:
         if not self.behind:
             return 0
         read = await self._log.facts(self._partition, self.offset, BATCH)
-        records = _within([record for record in read if record.offset < end], _BATCH_CHARACTERS, _work)
+        records = _take_within([record for record in read if record.offset < end], _BATCH_CHARACTERS, _work)
         if not records:
             if read or await self._only_markers_before(end):
                 self.offset, self.behind = end, 0
@@ -227,7 +227,7 @@ class Indexer:
             texts, gone = changes(records)
             short = {one: said for one, said in texts.items() if len(said[-1]) <= _SHORT}
             wanted = [one for one in await self._attach_scopes(short) if not self._is_ahead(one)] if short else []
-            points = await self._embed_texts(_few(wanted))
+            points = await self._embed_texts(_take_few_per_owner(wanted))
             if points is None:
                 return
             if points or gone:
@@ -264,7 +264,7 @@ class Indexer:
             most = self._room.texts()
             if most < 1:
                 return None
-            lot = _within(rest[:most], _LOT_CHARACTERS, lambda one: len(one.text))
+            lot = _take_within(rest[:most], _LOT_CHARACTERS, lambda one: len(one.text))
             rest = rest[len(lot) :]
             found = await self._embed_lot(lot, between)
             if found is None:
@@ -308,7 +308,7 @@ class Indexer:
         return await asyncio.get_running_loop().run_in_executor(self._room.threads, advance, steps)
 
 
-def _within(items: Sequence[_Sized], most: int, size: Callable[[_Sized], int]) -> list[_Sized]:
+def _take_within(items: Sequence[_Sized], most: int, size: Callable[[_Sized], int]) -> list[_Sized]:
     """Return the first items whose sizes add up to at most `most`, but at least one."""
     taken: list[_Sized] = []
     for item in items:
@@ -324,7 +324,7 @@ def _work(record: FactRecord) -> int:
     return max(0, min(len(record.value or b""), EMBEDDED) - _FRAME)
 
 
-def _few(texts: Iterable[_Text]) -> list[_Text]:
+def _take_few_per_owner(texts: Iterable[_Text]) -> list[_Text]:
     """Return the first few texts of each owner."""
     counted = Counter[Scope]()
     found = []

@@ -11,7 +11,7 @@ from __future__ import annotations
 from functools import lru_cache
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.streams import single
+from mnemolog.domain.values.streams import name_singleton
 
 EXTRACTIONS = '["extractions"]'
 """The index of sessions whose memories are to be extracted, in all tenants, by since when."""
@@ -188,8 +188,8 @@ def stream_of(row: str) -> str | None:
                 else stream_of(f"{tenant}/{'session' if about == 'event' else about}/{whose}")
             )
         case "policy":
-            return single(tenant, "policy")
+            return name_singleton(tenant, "policy")
         case "client" | "token" | "key":
-            return single(tenant, "access")
+            return name_singleton(tenant, "access")
         case _:
             return row

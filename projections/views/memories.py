@@ -47,7 +47,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 "ordinal": fact.ordinal,
                 "source": fact.source.packed,
                 **({} if added.key is None else {"key": added.key}),
-                **elsewhere("known", added.created),
+                **map_original_time("known", added.created),
             }
             named = [] if added.key is None else [keys.by_name("memories", tenant, "key", added.key, agent, invoker)]
             return [
@@ -145,7 +145,7 @@ def places(key: str, what: str, tenant: str, agent: str, invoker: str, time: int
     ]
 
 
-def elsewhere(field: str, created: str | None) -> dict[str, int]:
+def map_original_time(field: str, created: str | None) -> dict[str, int]:
     """Return `field` with the original time of creation (µs) of an imported entry; empty for any other entry."""
     return {} if created is None else {field: from_text(created)}
 

@@ -18,7 +18,7 @@ from mnemolog.domain.aggregates.message import (
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.views import keys
-from mnemolog.projections.views.memories import dump_metadata, elsewhere, link_undo, places
+from mnemolog.projections.views.memories import dump_metadata, link_undo, map_original_time, places
 
 UNDATED = 1 << 62
 """The score of a conversation whose newest message may have been erased."""
@@ -42,7 +42,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 "number": added.number,
                 "ordinal": fact.ordinal,
                 "source": fact.source.packed,
-                **elsewhere("said", added.created),
+                **map_original_time("said", added.created),
                 **added.model_dump(include={"name", "title", "given"}, exclude_none=True),
             }
             group = keys.by_name("messages", tenant, "group", added.group, added.agent, added.invoker)

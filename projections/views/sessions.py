@@ -44,13 +44,13 @@ def timers_of_new(key: str, strategies: Sequence[Mapping[str, Any]], created: in
     for kind in KINDS:
         seconds = _timers(strategies, kind)
         if seconds:
-            ops.append(_at(key, kind, created + min(seconds) * SECOND))
+            ops.append(_rank_by_due(key, kind, created + min(seconds) * SECOND))
     return ops
 
 
 def timers_of_changed(key: str, strategies: Sequence[Mapping[str, Any]], now: int) -> Sequence[Op]:
     """Return the places of a session whose strategies have been replaced."""
-    return [_at(key, kind, now) if _timers(strategies, kind) else Unrank(key, _family(kind)) for kind in KINDS]
+    return [_rank_by_due(key, kind, now) if _timers(strategies, kind) else Unrank(key, _family(kind)) for kind in KINDS]
 
 
 def deadlines(fact: Fact, key: str) -> Sequence[Op]:
@@ -64,7 +64,7 @@ def deadlines(fact: Fact, key: str) -> Sequence[Op]:
             everybodys = Rank(key, "extracting", keys.EXTRACTIONS, fact.time)
             return [off, Put(key, {"extraction_due": fact.time}), its, everybodys]
         case StrategyRearmed(type=kind, due=due):
-            return [_at(key, kind, from_text(due)) if due else Unrank(key, _family(kind))]
+            return [_rank_by_due(key, kind, from_text(due)) if due else Unrank(key, _family(kind))]
         case ExtractionCompleted():
             return [Unrank(key, "extraction"), Unrank(key, "extracting")]
         case _:
@@ -81,7 +81,7 @@ def _family(kind: str) -> str:
     return f"due {kind}"
 
 
-def _at(key: str, kind: str, due: int) -> Op:
+def _rank_by_due(key: str, kind: str, due: int) -> Op:
     return Rank(key, _family(kind), keys.due(kind), due)
 
 

@@ -142,7 +142,7 @@ class _Owner:
             if await self._is_current():
                 return True
             more = await self._store.count(self._partition, self._index) - self._state.many
-            fresh = await self._fresh(more) if self._state != _UNREAD and more >= 0 else None
+            fresh = await self._read_changes(more) if self._state != _UNREAD and more >= 0 else None
             known = self._memories.places
             return fresh is not None and sum(row["id"] not in known for _, _, row in fresh) == more
 
@@ -164,7 +164,7 @@ class _Owner:
         more = await self._store.count(self._partition, self._index) - self._state.many
         memories = self._memories
         worn = len(memories.names) > 2 * len(memories.places) + _FEW
-        fresh = None if self._state == _UNREAD or more < 0 or worn else await self._fresh(more)
+        fresh = None if self._state == _UNREAD or more < 0 or worn else await self._read_changes(more)
         self._state = _UNREAD  # if this search is cancelled, the next one reads all
         if fresh is None or sum(row["id"] not in memories.places for _, _, row in fresh) != more:
             memories = self._memories = _Memories()
@@ -179,7 +179,7 @@ class _Owner:
         memories.register(known, same, added)
         self._state = _State(fresh[-1][0] if fresh else -1, len(memories.places))
 
-    async def _fresh(self, more: int) -> Sequence[Entry] | None:
+    async def _read_changes(self, more: int) -> Sequence[Entry] | None:
         """Return what has changed since the last read, oldest first; None if it is too much."""
         most = 2 * more + _FIRST
         while most <= _FEW:

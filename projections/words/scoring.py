@@ -152,7 +152,7 @@ class Texts:
         """Add further texts. Another thread may do it."""
         last = _Terms.of(texts)
         many, length = self._many + len(texts), self._length + int(last.often.sum(dtype=np.int64))
-        usual = _usual(length, many)
+        usual = _round_mean_length(length, many)
         parts = self._parts.copy() if usual == self._usual else [_Part(part.terms, usual) for part in self._parts]
         while parts and last.many * _SMALLER > parts[-1].many:
             last = parts.pop().terms.concatenate(last)
@@ -201,12 +201,12 @@ class Texts:
         return np.log1p((self._many - having + 0.5) / (having + 0.5))
 
 
-def _usual(length: int, many: int) -> float:
+def _round_mean_length(length: int, many: int) -> float:
     """Return the mean length of texts as a power of two, so that it seldom changes when texts are added."""
     return float(2.0 ** np.rint(np.log2(max(length / max(many, 1), 1.0))))
 
 
-def best(scores: Scores, most: int, among: NDArray[Any] | None = None) -> list[int]:
+def select_best(scores: Scores, most: int, among: NDArray[Any] | None = None) -> list[int]:
     """Return the positions of the `most` highest scores above 0, best first, equal ones in their order."""
     found = np.flatnonzero(scores) if among is None else among[scores[among] > 0]
     if len(found) > most > 0:

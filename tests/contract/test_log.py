@@ -26,7 +26,7 @@ from mnemolog.domain.values.records import (
     OutcomeRecord,
     Position,
     Transaction,
-    full,
+    is_full_page,
 )
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.sqlite import SqliteLog
@@ -284,7 +284,7 @@ async def test_a_read_of_long_records_ends_where_it_has_enough(
         at, read = 0, list[bytes]()
         while page := await getattr(hold, what)(0, at, 100):
             got = [record.value for record in page]
-            assert full(page, 100) or got[-1] == values[-1]
+            assert is_full_page(page, 100) or got[-1] == values[-1]
             assert sum(map(len, got)) < 2 * MIB + 300_000  # a broker sends a whole batch
             read += got
             at = page[-1].offset + 1

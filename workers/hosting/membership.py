@@ -114,7 +114,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         """Stay in the group until cancelled, then leave it. Raises the group's errors."""
         self._home = asyncio.get_running_loop()
         self._loop = asyncio.new_event_loop()
-        task = self._loop.create_task(self._stay())
+        task = self._loop.create_task(self._stay_in_group())
         thread = ThreadPoolExecutor(1, self._group)
         ended = self._home.run_in_executor(thread, self._run_loop, task)
         thread.shutdown(wait=False)
@@ -146,7 +146,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         with asyncio.Runner(loop_factory=lambda: self._loop), suppress(asyncio.CancelledError):
             self._loop.run_until_complete(task)
 
-    async def _stay(self) -> None:
+    async def _stay_in_group(self) -> None:
         self._consumer = self._create_consumer()
         self._consumer.subscribe([self._topic], listener=self)
         self._led = time.monotonic()

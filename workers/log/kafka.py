@@ -121,7 +121,7 @@ class KafkaLog:
             consumer = await self._consumer()
             first, following = await asyncio.gather(consumer.beginning_offsets([at]), consumer.end_offsets([at]))
         except KafkaError as error:
-            raise _silent(at, error) from error
+            raise _no_answer_error(at, error) from error
         self._ends[topic, partition] = following[at]
         return first[at], following[at]
 
@@ -144,7 +144,7 @@ class KafkaLog:
             try:
                 end = int((await (await self._consumer()).end_offsets([at]))[at])
             except KafkaError as error:
-                raise _silent(at, error) from error
+                raise _no_answer_error(at, error) from error
             known = self._ends.get((FACTS, partition), 0) if partition in self._writers else 0
             if end >= known:
                 self._ends[FACTS, partition] = end
@@ -217,7 +217,7 @@ class KafkaLog:
             await let_go(producer.stop)
 
 
-def _silent(at: TopicPartition, error: KafkaError) -> Unavailable:
+def _no_answer_error(at: TopicPartition, error: KafkaError) -> Unavailable:
     return Unavailable(
         f"{at.topic} partition {at.partition} cannot be asked for its offsets: {error!r};"
         " mnemolog topics check tells whether it exists"

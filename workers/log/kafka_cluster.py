@@ -127,7 +127,7 @@ class Cluster:
         except BaseException:
             await let_go(client.stop)
             raise
-        _found[self.servers] = _inside(client).cluster
+        _found[self.servers] = _get_inner_client(client).cluster
         return client
 
 
@@ -137,11 +137,11 @@ _found: dict[str, ClusterMetadata] = {}
 
 def with_timeout(client: _AnyClient, answer: int | None = None) -> _AnyClient:
     """Limit how long this client waits for one broker, in milliseconds; the default is `_ANSWER`."""
-    _inside(client)._request_timeout_ms = answer or _ANSWER  # noqa: SLF001 -- the public setting also ends whole calls
+    _get_inner_client(client)._request_timeout_ms = answer or _ANSWER  # noqa: SLF001 -- the public setting also ends whole calls
     return client
 
 
-def _inside(client: AIOKafkaConsumer | AIOKafkaProducer | AIOKafkaAdminClient) -> Any:
+def _get_inner_client(client: AIOKafkaConsumer | AIOKafkaProducer | AIOKafkaAdminClient) -> Any:
     return client.client if isinstance(client, AIOKafkaProducer) else client._client  # noqa: SLF001 -- no other way
 
 
@@ -158,7 +158,7 @@ async def let_go(act: Callable[[], Awaitable[object]]) -> None:
     A producer that is still sending after that time is disconnected. Otherwise it would keep its connection and tasks,
     and could still deliver records that the caller has given up.
     """
-    closing = asyncio.create_task(_quietly(act))
+    closing = asyncio.create_task(_ignore_errors(act))
     try:
         await asyncio.wait([closing], timeout=_PATIENCE)
     finally:
@@ -182,6 +182,6 @@ async def _cut_off(producer: AIOKafkaProducer) -> None:
                 await close()
 
 
-async def _quietly(act: Callable[[], Awaitable[object]]) -> None:
+async def _ignore_errors(act: Callable[[], Awaitable[object]]) -> None:
     with contextlib.suppress(Exception):
         await act()

@@ -25,7 +25,7 @@ from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.errors import KafkaError, OffsetOutOfRangeError
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.records import full, page_of
+from mnemolog.domain.values.records import is_full_page, page_of
 from mnemolog.workers.log.kafka_cluster import FETCH_BYTES, Cluster, let_go
 from mnemolog.workers.log.kafka_records import Fetched
 
@@ -98,7 +98,7 @@ class Reader:
         begun = time.monotonic()
         records = self._fetched[bisect_left(self._fetched, start, key=lambda record: record.offset) :]
         # Whoever repeats a read wants to know what the broker has now.
-        consecutive = start == self._next or (start > self._start and full(records, limit))
+        consecutive = start == self._next or (start > self._start and is_full_page(records, limit))
         if not consecutive or (records and begun - self._fetched_at > _FRESH):
             records = []
             consumer.seek(self._at, start)
@@ -107,7 +107,7 @@ class Reader:
         size = limit * _RECORD_BYTES
         before = consumer.last_poll_timestamp(self._at)
         marker, self._known_end = self._unmarked or known_end > self._known_end, known_end
-        while not full(records, limit):
+        while not is_full_page(records, limit):
             near = marker and time.monotonic() - begun < _MARKER
             wait = round(min(self._cluster.poll, _MARKER_LOOK if near else _SILENCE) * 1_000)
             consumer._fetcher._max_partition_fetch_bytes = min(size, FETCH_BYTES)  # noqa: SLF001 -- it has no setter

@@ -105,11 +105,11 @@ def troubles(cluster: Cluster, needed: frozenset[str], there: Mapping[str, Exist
         if one.partitions != cluster.partitions:
             said.append(f"{name} has {one.partitions} partitions, not {cluster.partitions}; see mnemolog topics check")
         if topic.name in _TRUTH:
-            said += lossy(name, topic.kept_by, one)
+            said += explain_lossy_settings(name, topic.kept_by, one)
     return said
 
 
-def lossy(name: str, kept_by: Mapping[str, str], one: ExistingTopic) -> list[str]:
+def explain_lossy_settings(name: str, kept_by: Mapping[str, str], one: ExistingTopic) -> list[str]:
     """Return a sentence for each setting of a topic under which records would be lost or misread."""
     if not one.settings:
         _log.warning(

@@ -338,19 +338,23 @@ class all_or_nothing:  # noqa: N801 -- reads as a statement
 def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> None:
     """Write the rows of a transaction; null records replace the facts that they erase."""
 
-    def many(sql: str, rows: Sequence[tuple[object, ...]]) -> None:
+    def execute_many(sql: str, rows: Sequence[tuple[object, ...]]) -> None:
         if rows:
             database.executemany(sql, rows)
 
     insert = "INSERT INTO facts (key, stream, headers, value) VALUES (?, ?, ?, ?)"
-    many(insert, [(f.key, f.headers["stream"], pack_headers(f.headers, f.key), f.value) for f in transaction.facts])
-    many("DELETE FROM facts WHERE key = ? AND value IS NOT NULL", [(key,) for key in transaction.tombstones])
-    many(insert, [(key, None, "{}", None) for key in transaction.tombstones])
+    execute_many(
+        insert, [(f.key, f.headers["stream"], pack_headers(f.headers, f.key), f.value) for f in transaction.facts]
+    )
+    execute_many("DELETE FROM facts WHERE key = ? AND value IS NOT NULL", [(key,) for key in transaction.tombstones])
+    execute_many(insert, [(key, None, "{}", None) for key in transaction.tombstones])
     # An undecided repeat with the same id is still needed.
     decided = transaction.position.offset
     forget = 'UPDATE commands SET value = NULL WHERE id = ? AND "offset" <= ?'
-    many(forget, [(command, decided) for command in transaction.forget])
-    many('UPDATE commands SET value = NULL WHERE "offset" = ?', [(offset + 1,) for offset in transaction.discard])
+    execute_many(forget, [(command, decided) for command in transaction.forget])
+    execute_many(
+        'UPDATE commands SET value = NULL WHERE "offset" = ?', [(offset + 1,) for offset in transaction.discard]
+    )
     if transaction.tombstones or transaction.forget:
         database.execute(sqlite_scrub.ERASED)
     if transaction.control:
@@ -358,9 +362,9 @@ def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> 
         control = _control(transaction)
         database.execute(insert, (CONTROL_KEY, None, pack_headers(control.headers, CONTROL_KEY), control.value))
     outcomes = "INSERT INTO outcomes (command, value, time) VALUES (?, ?, ?)"
-    many(outcomes, [(o.key, pack_outcome(o.value), now) for o in transaction.outcomes])
+    execute_many(outcomes, [(o.key, pack_outcome(o.value), now) for o in transaction.outcomes])
     dead = "INSERT OR REPLACE INTO dead_letters VALUES (?, ?, ?)"
-    many(dead, [(letter.key, letter.reason, now) for letter in transaction.dead_letters])
+    execute_many(dead, [(letter.key, letter.reason, now) for letter in transaction.dead_letters])
 
 
 def _list_written_facts(transaction: Transaction, end: int) -> Sequence[FactRecord]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Literal
 
-from mnemolog.domain.aggregates.space import inside
+from mnemolog.domain.aggregates.space import make_space_mark
 from mnemolog.domain.aggregates.state import OwnerState, SpaceState
 from mnemolog.domain.codec import Encode, Envelope, encode_command
 from mnemolog.domain.erasure.ranges import EraseRange, EraseTarget
@@ -67,5 +67,5 @@ def _owner(state: State, name: str) -> bytes:
     """Return the mark under which the things of a space or owner are listed, b"" for other streams."""
     found = state.stream(name)
     if found and isinstance(found.body, SpaceState):
-        return inside(state, own_id(name))
+        return make_space_mark(state, own_id(name))
     return found.body.owner if found and isinstance(found.body, OwnerState) else b""

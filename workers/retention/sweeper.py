@@ -161,7 +161,7 @@ class Retention:
             found = await self._due.records(partition, tenant, category, cutoff, skip, limit)
             return _Page(found, partial(self._expiry, policy, category, cutoff, as_of))
 
-        await self._each(page, lambda _: (tenant, category), report)
+        await self._propose_pages(page, lambda _: (tenant, category), report)
 
     async def _expire_usage(self, tenant: str, as_of: int, report: RetentionReport) -> None:
         """Delete old usage records. They are not facts, so this needs no decision."""
@@ -196,14 +196,14 @@ class Retention:
         async def page(skip: int, limit: int) -> _Page[DueTimer]:
             return _Page(await self._due.timers(partition, kind, until, skip, limit), propose)
 
-        await self._each(page, lambda timer: (timer.tenant, kind), report)
+        await self._propose_pages(page, lambda timer: (timer.tenant, kind), report)
 
     async def _erase_hidden(self, partition: int, cutoff: int, report: RetentionReport) -> None:
         async def page(skip: int, limit: int) -> _Page[Hidden]:
             found = await self._due.list_hidden(partition, cutoff, skip, limit)
             return _Page(found, lambda hidden: self._erasure(hidden, cutoff))
 
-        await self._each(page, lambda hidden: (hidden.tenant, f"erased {hidden.kind}"), report)
+        await self._propose_pages(page, lambda hidden: (hidden.tenant, f"erased {hidden.kind}"), report)
 
     def _erasure(self, hidden: Hidden, cutoff: int) -> Envelope | None:
         match hidden.kind:
@@ -219,7 +219,7 @@ class Retention:
         what = f"{hidden.kind} {hidden.id} {hidden.entry}"
         return self._envelope(hidden.tenant, hidden.id, EraseRange(target=target), "erase", what, cutoff)
 
-    async def _each(
+    async def _propose_pages(
         self,
         page: Callable[[int, int], Awaitable[_Page[T]]],
         whose: Callable[[T], tuple[str, str]],
@@ -253,7 +253,7 @@ class Retention:
                 if fresh:
                     await asyncio.sleep(max(0.0, earliest - time.monotonic()))
                     earliest = max(earliest, time.monotonic()) + len(fresh) / self._rate
-                    flying.append(self._flight(fresh))
+                    flying.append(self._start_batch(fresh))
                     before.update(flying[-1].things)
                 # If nothing new follows, and now and then, wait for all outcomes to see what stays in the index.
                 keep = _AT_ONCE - 1 if fresh and len(before) < _LOOK_AFTER else 0
@@ -264,7 +264,7 @@ class Retention:
                 flight.outcomes.cancel()
             await asyncio.gather(*(flight.outcomes for flight in flying), return_exceptions=True)
 
-    def _flight(self, fresh: Sequence[tuple[T, Envelope]]) -> _Flight[T]:
+    def _start_batch(self, fresh: Sequence[tuple[T, Envelope]]) -> _Flight[T]:
         """Propose a batch without waiting for its outcomes."""
         proposed = self._propose([envelope for _, envelope in fresh])
         return _Flight([thing for thing, _ in fresh], asyncio.ensure_future(proposed))

@@ -61,9 +61,9 @@ class Sequencer:
         """Decide the first of these undecided records, in order; the transaction's position says how many."""
         batch, state = _Batch(), self.state
         read = list(_decode_batch(records))
-        _foresee(state, records[: len(read)], [one for one in read if isinstance(one, Envelope)])
+        _prefetch_state(state, records[: len(read)], [one for one in read if isinstance(one, Envelope)])
         for record, one in zip(records, read, strict=False):
-            self._one(record, one, batch)
+            self._sequence_record(record, one, batch)
             if len(batch.facts) + len(batch.tombstones) >= WORK_LIMIT:
                 break
         last = str(Position(state.position.epoch, state.position.offset - 1))
@@ -83,7 +83,7 @@ class Sequencer:
         """Return a transaction with nothing but the control record, which says up to where commands are decided."""
         return Transaction(self.state.position, self.state.last_command, control=True)
 
-    def _one(self, record: CommandRecord, read: Envelope | Exception, batch: _Batch) -> None:
+    def _sequence_record(self, record: CommandRecord, read: Envelope | Exception, batch: _Batch) -> None:
         state = self.state
         source = Position(state.position.epoch, record.offset)
         seen = state.position
@@ -96,7 +96,7 @@ class Sequencer:
             return
         if isinstance(result, list):
             for fact, fact_record in result:
-                self._bury(fact, batch)
+                self._collect_erased(fact, batch)
                 state.apply(evolve(state, fact))
                 batch.facts.append(fact_record)
             landed = tuple(Landed(f.stream, f.version, f.subject, f.time) for f, _ in result)
@@ -108,7 +108,9 @@ class Sequencer:
             if origin := parse_origin(record):
                 batch.dead_letters.append(make_dead_letter(*origin, result))
             elif result.reason is Reason.MISROUTED:
-                batch.dead_letters.append(_dead(self._partition, source, f"{result.reason}: {result.detail}"))
+                batch.dead_letters.append(
+                    _make_dead_letter(self._partition, source, f"{result.reason}: {result.detail}")
+                )
         batch.outcomes.append(encode_outcome(Outcome(state.last_command, result, seen, source)))
 
     def _decide_record(
@@ -119,7 +121,7 @@ class Sequencer:
         try:
             return self._decision(read, record.time, source)
         except Malformed as error:
-            batch.dead_letters.append(_dead(self._partition, source, str(error)))
+            batch.dead_letters.append(_make_dead_letter(self._partition, source, str(error)))
             return Rejected(Reason.MALFORMED, str(error)) if told else None
         except (Unavailable, Corrupt):  # the state cannot be read: not the command's fault
             raise
@@ -127,7 +129,7 @@ class Sequencer:
             # Type and places only: an error's own text may quote the caller's.
             places = "".join(traceback.format_tb(error.__traceback__))
             _log.error("the command at %s could not be decided: %s\n%s", source, type(error).__name__, places)
-            batch.dead_letters.append(_dead(self._partition, source, type(error).__name__))
+            batch.dead_letters.append(_make_dead_letter(self._partition, source, type(error).__name__))
             return (
                 Rejected(Reason.MALFORMED, "the command could not be decided because of an internal error")
                 if told
@@ -149,7 +151,7 @@ class Sequencer:
         acceptance = self.state.acceptance(int(record.key), self.state.last_command)
         return acceptance is not None and not all(fact.of for fact in acceptance.facts)
 
-    def _bury(self, fact: Fact, batch: _Batch) -> None:
+    def _collect_erased(self, fact: Fact, batch: _Batch) -> None:
         """Collect the keys and commands of erased facts. Call it before the fold, which forgets these commands."""
         if isinstance(fact.payload, Erased):
             versions = [gone.version for gone in fact.payload.took]
@@ -191,11 +193,11 @@ def _escapes_erasure(read: Envelope | Exception, *, refused: bool) -> bool:
     return refused and bool(read.command.parts or read.command.target.model_fields_set & {"invoker", "user"})
 
 
-def _dead(partition: int, source: Position, reason: str) -> DeadLetter:
+def _make_dead_letter(partition: int, source: Position, reason: str) -> DeadLetter:
     return DeadLetter(f"memory.commands@{partition}@{source}", reason)
 
 
-def _foresee(state: State, records: Sequence[CommandRecord], envelopes: Iterable[Envelope]) -> None:
+def _prefetch_state(state: State, records: Sequence[CommandRecord], envelopes: Iterable[Envelope]) -> None:
     """Load what a batch of commands is likely to need from the snapshot.
 
     One read for a batch costs a fraction of one for each command. No decision depends on it: what is missing is read on

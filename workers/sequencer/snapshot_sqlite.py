@@ -214,7 +214,7 @@ class SqliteSnapshot:
     def _numbers(self, names: Iterable[str]) -> dict[str, int | None]:
         """Return the number that represents each stream's name in other tables, None for unknown streams."""
         numbers: dict[str, int | None] = dict.fromkeys(names)
-        for some in _lots(list(numbers)):
+        for some in _split_padded(list(numbers)):
             sql = f"SELECT name, id FROM state_streams WHERE name IN ({_marks(some)})"  # noqa: S608 -- question marks
             numbers.update(self._rows(sql, *some))
         return numbers
@@ -244,18 +244,18 @@ class SqliteSnapshot:
 
     def stream(self, name: str) -> Stream | None:
         """Return a stream's state, or None."""
-        row = self._one("SELECT row FROM state_streams WHERE name = ?", name)
+        row = self._select_value("SELECT row FROM state_streams WHERE name = ?", name)
         return _unpack_stream(row) if row else None
 
     def key(self, mark: bytes) -> str | None:
         """Return the id that was stored under a mark, or None."""
-        value: str | None = self._one("SELECT value FROM state_keys WHERE mark = ?", mark)
+        value: str | None = self._select_value("SELECT value FROM state_keys WHERE mark = ?", mark)
         return value
 
     def group_of(self, message: str) -> str | None:
         """Return the stream of the message group that has a message, or None."""
         sql = "SELECT coalesce(name, stream) FROM state_groups LEFT JOIN state_streams ON id = stream WHERE message = ?"
-        value: str | None = self._one(sql, message)
+        value: str | None = self._select_value(sql, message)
         return value
 
     def token(self, stream: str, sequence: int) -> EventToken | None:
@@ -273,7 +273,7 @@ class SqliteSnapshot:
     def acceptances(self, commands: Sequence[tuple[int, str]]) -> dict[tuple[int, str], Acceptance]:
         """Return the existing acceptances of these commands, each given with its slot."""
         found: dict[tuple[int, str], Acceptance] = {}
-        for some in _lots(commands):
+        for some in _split_padded(commands):
             values = (value for at in some for value in at)
             for slot, command, ordinal, row in self._rows(_ACCEPTED % ",".join(["(?,?)"] * len(some)), *values):
                 found[slot, command] = _acceptance(ordinal, row)
@@ -285,7 +285,7 @@ class SqliteSnapshot:
         Streams with too many facts to read at once are left out.
         """
         found: dict[str, LoadedStream] = {}
-        for some in _lots(names):
+        for some in _split_padded(names):
             written: dict[str, list[Written]] = {}
             rows = self._rows(_LOADED % _marks(some), *some, _ROWS)
             for name, raw, version, *fact in rows:
@@ -337,12 +337,12 @@ class SqliteSnapshot:
             message = f"the sequencer's snapshot is damaged: {error}"
             raise Corrupt(message) from error
 
-    def _one(self, sql: str, argument: object) -> Any:
+    def _select_value(self, sql: str, argument: object) -> Any:
         rows = self._rows(sql, argument)
         return rows[0][0] if rows else None
 
     def _meta(self, name: str) -> bytes | None:
-        value: bytes | None = self._one("SELECT value FROM state_meta WHERE name = ?", name)
+        value: bytes | None = self._select_value("SELECT value FROM state_meta WHERE name = ?", name)
         return value
 
     def _put_meta(self, name: str, value: bytes) -> None:
@@ -367,7 +367,7 @@ def _replace(
     database.executemany(f"DELETE FROM {where}", drops)  # noqa: S608 -- the texts are this module's own
 
 
-def _lots(asked: Sequence[_Asked]) -> Iterator[Sequence[_Asked]]:
+def _split_padded(asked: Sequence[_Asked]) -> Iterator[Sequence[_Asked]]:
     """Yield what is asked for in groups of a few fixed sizes; the last one is padded with repetitions."""
     left = list(asked)
     while left:

@@ -58,7 +58,7 @@ class SqliteUsage:
 
     async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first."""
-        those, values = _those(wanted)
+        those, values = _build_selection(wanted)
         sql = f"SELECT key, value FROM {those} ORDER BY first DESC, key DESC LIMIT ?"  # noqa: S608 -- ours
         with self._translate_errors():
             rows = self._database.execute(sql, (*values, -1 if limit is None else limit)).fetchall()
@@ -66,7 +66,7 @@ class SqliteUsage:
 
     async def count(self, wanted: UsageFilter) -> int:
         """Return the number of matching records."""
-        those, values = _those(wanted)
+        those, values = _build_selection(wanted)
         with self._translate_errors():
             (count,) = self._database.execute(f"SELECT count(*) FROM {those}", values).fetchone()  # noqa: S608
         return int(count)
@@ -77,7 +77,7 @@ class SqliteUsage:
 
     async def _delete_records(self, wanted: UsageFilter) -> int:
         """Delete a few at a time, so that others can write in between."""
-        those, values = _those(wanted)
+        those, values = _build_selection(wanted)
         sql = f"DELETE FROM usage WHERE key IN (SELECT key FROM {those} LIMIT {_AT_ONCE})"  # noqa: S608
         total = 0
         while True:
@@ -117,11 +117,11 @@ class SqliteUsage:
 
 def _row(record: UsageRecord) -> tuple[object, ...]:
     scope = record.scope
-    names = (record.tenant, record.first, scope.agent, scope.invoker, scope.stream and _last(scope.stream))
+    names = (record.tenant, record.first, scope.agent, scope.invoker, scope.stream and _get_own_id(scope.stream))
     return (record.key, *names, record.actor, encode_usage(record))
 
 
-def _those(wanted: UsageFilter) -> tuple[str, tuple[object, ...]]:
+def _build_selection(wanted: UsageFilter) -> tuple[str, tuple[object, ...]]:
     """Return the table and condition that select records, as SQL, and the condition's values.
 
     For a stream or an owner it names the index to use: SQLite would prefer the one by time, and read all of the
@@ -131,7 +131,7 @@ def _those(wanted: UsageFilter) -> tuple[str, tuple[object, ...]]:
         ("tenant = ?", wanted.tenant),
         ("agent = ?", wanted.agent),
         ("invoker = ?", wanted.invoker),
-        ("stream = ?", wanted.stream and _last(wanted.stream)),
+        ("stream = ?", wanted.stream and _get_own_id(wanted.stream)),
         ("actor = ?", wanted.actor),
         ("first >= ?", wanted.since),
         ("first < ?", wanted.before),
@@ -146,5 +146,5 @@ def _those(wanted: UsageFilter) -> tuple[str, tuple[object, ...]]:
     return f"usage {index} WHERE {where}", values
 
 
-def _last(stream: str) -> str:
+def _get_own_id(stream: str) -> str:
     return stream.rpartition("/")[2]

@@ -139,7 +139,7 @@ def _entry(fact: Fact, known: dict[tuple[str, str], dict[str, Any]]) -> HistoryE
     took = len(fact.payload.took) if isinstance(fact.payload, Erased) else 0
     changes: tuple[Change, ...] = ()
     if not took:
-        said = _flat({name: value for name, value in dump_given(fact.payload).items() if name not in _HIDDEN})
+        said = _flatten_fields({name: value for name, value in dump_given(fact.payload).items() if name not in _HIDDEN})
         before = known.setdefault((fact.stream, _entity(fact, said)), {})
         changes = tuple(_changes(before, said))
         _merge(before, said)
@@ -149,7 +149,7 @@ def _entry(fact: Fact, known: dict[tuple[str, str], dict[str, Any]]) -> HistoryE
         fact.slot,
         fact.ordinal,
         fact.subject,
-        _what(fact.payload.TYPE),
+        _shorten_type(fact.payload.TYPE),
         str(fact.source),
         fact.time,
         fact.actor,
@@ -192,18 +192,18 @@ def _merge(before: dict[str, Any], said: Mapping[str, Any]) -> None:
     before.update(said)
 
 
-def _flat(fields: Mapping[str, Any], above: str = "") -> dict[str, Any]:
+def _flatten_fields(fields: Mapping[str, Any], above: str = "") -> dict[str, Any]:
     """Return the fields, with those inside JSON objects named by their path."""
     flat: dict[str, Any] = {}
     for name, value in fields.items():
         if isinstance(value, dict) and value:
-            flat |= _flat(value, f"{above}{name}.")
+            flat |= _flatten_fields(value, f"{above}{name}.")
         else:
             flat[above + name] = value
     return flat
 
 
-def _what(kind: str) -> str:
+def _shorten_type(kind: str) -> str:
     return kind.split(".")[1]
 
 
@@ -243,11 +243,11 @@ def describe_change(change: Change) -> str:
         return f"{change.field}: {_clip_value(change.before)} → gone"
     before, after = change.before, change.after
     if isinstance(before, str) and isinstance(after, str):
-        before, after = _around(before, after)
+        before, after = _trim_common_ends(before, after)
     return f"{change.field}: {_clip_value(before)} → {_clip_value(after)}"
 
 
-def _around(before: str, after: str) -> tuple[str, str]:
+def _trim_common_ends(before: str, after: str) -> tuple[str, str]:
     """Return two texts without their common beginning and end, except for a few characters of context."""
     if max(len(before), len(after)) <= _LONG:
         return before, after

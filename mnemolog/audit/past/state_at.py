@@ -22,7 +22,7 @@ from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.owner import ErasedBelow, erased_below, is_visible
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json, hash_chain
-from mnemolog.domain.ports.audit import NotAsked, OnProgress, silent
+from mnemolog.domain.ports.audit import NotAsked, OnProgress, ignore_progress
 from mnemolog.domain.ports.queries import get_version
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position
@@ -147,7 +147,7 @@ class _Slot:
 
 
 async def replay_state(
-    log: Facts, partitions: int, about: About, moment: Moment, project: Project, told: OnProgress = silent
+    log: Facts, partitions: int, about: About, moment: Moment, project: Project, told: OnProgress = ignore_progress
 ) -> PastState:
     """Return the state of a stream, an owner or a tenant at a moment.
 
@@ -224,7 +224,7 @@ class _Replay:
         rows = self._folded.rows
         erasing = erased_below(fields for key, fields in rows.items() if _kind(key) == "owner")
         for key, fields in sorted(rows.items(), key=lambda item: (item[1].get("created", 0), item[0])):
-            row = PastRow(_kind(key), key, {**fields, **_above(key)})
+            row = PastRow(_kind(key), key, {**fields, **_get_parent_fields(key)})
             if not self._readable(row, rows, erasing):
                 continue
             name, _, entry = key.partition("/event/")
@@ -282,6 +282,6 @@ def _kind(key: str) -> str:
     return key.split("/")[-2]
 
 
-def _above(key: str) -> Mapping[str, str]:
+def _get_parent_fields(key: str) -> Mapping[str, str]:
     """Return what the row of an event does not contain: the id of its session."""
     return {"session": key.split("/")[-3]} if _kind(key) == "event" else {}

@@ -42,7 +42,7 @@ from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.codec import decode_command, decode_fact
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.audit import OnProgress, silent
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.errors import Corrupt, Malformed, MnemologError
 from mnemolog.domain.values.ids import made_by
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
@@ -243,7 +243,7 @@ class NotCleaned(NamedTuple):
     since: int | None
 
 
-async def not_cleaned(log: Facts, partition: int, told: OnProgress = silent) -> NotCleaned:
+async def not_cleaned(log: Facts, partition: int, told: OnProgress = ignore_progress) -> NotCleaned:
     """Count the erased values still in one partition, up to its current end."""
     end = await log.end(partition)
     gone: set[str] = set()

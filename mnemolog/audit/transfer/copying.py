@@ -29,7 +29,7 @@ from pathlib import Path
 from mnemolog.audit.log_reader import Differences, pages
 from mnemolog.audit.transfer.export import merge_partitions, open_export, read, read_with_order
 from mnemolog.audit.verification.chain_walk import Stand, Walk, stand_of
-from mnemolog.domain.ports.audit import OnProgress, silent
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Corrupt, Malformed, MnemologError, Unavailable
 from mnemolog.domain.values.ids import partition_of
@@ -47,7 +47,7 @@ class PartitionedLog:
     partitions: int
 
 
-async def move(old: PartitionedLog, new: PartitionedLog, told: OnProgress = silent) -> int:
+async def move(old: PartitionedLog, new: PartitionedLog, told: OnProgress = ignore_progress) -> int:
     """Copy all facts of `old` into `new`; return how many there are.
 
     Raises Corrupt if either log is inconsistent, Unavailable if the old topics are still in use or the new ones are not
@@ -92,7 +92,7 @@ async def _fill(
     old: PartitionedLog, new: PartitionedLog, partition: int, stand: Stand, begun: Position, told: OnProgress
 ) -> None:
     """Write the facts of a new partition, from where an earlier attempt stopped."""
-    count, complete = await _already(old, new, partition, stand, begun)
+    count, complete = await _read_progress(old, new, partition, stand, begun)
     if complete:
         return
     await new.log.take(partition)
@@ -128,7 +128,7 @@ async def _select_facts(
             yield record
 
 
-async def _already(
+async def _read_progress(
     old: PartitionedLog, new: PartitionedLog, partition: int, stand: Stand, begun: Position
 ) -> tuple[int, bool]:
     """Return how many facts an earlier attempt has copied, and whether the partition is complete.
@@ -162,7 +162,7 @@ class NotEmpty(MnemologError):
     """The instance already holds data that is not part of this import."""
 
 
-async def bring_in(log: Log, partitions: int, folder: Path, told: OnProgress = silent) -> int:
+async def bring_in(log: Log, partitions: int, folder: Path, told: OnProgress = ignore_progress) -> int:
     """Import an export; return how many facts it has.
 
     Raises Malformed if it is not a complete export, Corrupt if its facts are inconsistent, NotEmpty if the instance
@@ -180,12 +180,12 @@ async def bring_in(log: Log, partitions: int, folder: Path, told: OnProgress = s
     begun = Position(manifest.epoch + 1, 0)
     for partition in range(partitions):
         done = await _imported_already(
-            log, partition, (r for r in read(folder) if _in(r, partition, partitions)), begun
+            log, partition, (r for r in read(folder) if _is_in_partition(r, partition, partitions)), begun
         )
         if done is None:
             continue
         await log.take(partition)
-        mine = islice((r for r in read(folder) if _in(r, partition, partitions)), done, None)
+        mine = islice((r for r in read(folder) if _is_in_partition(r, partition, partitions)), done, None)
         written = done
         for batch in _batches(mine):
             await log.commit(partition, Transaction(begun, "", control=False, facts=tuple(batch)))
@@ -242,7 +242,7 @@ async def _imported_already(log: Log, partition: int, wanted: Iterator[FactRecor
     return None if complete else count
 
 
-def _in(record: FactRecord, partition: int, partitions: int) -> bool:
+def _is_in_partition(record: FactRecord, partition: int, partitions: int) -> bool:
     return partition_of(int(record.headers["slot"]), partitions) == partition
 
 

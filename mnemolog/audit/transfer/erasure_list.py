@@ -37,7 +37,7 @@ from mnemolog.domain.codec import decode_fact, link_of
 from mnemolog.domain.erasure.owner import OwnerErased
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.audit import OnProgress, silent
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.text_files import lines as text_lines
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
@@ -79,7 +79,7 @@ class _Left:
     live: dict[tuple[str, str, str], str] = field(default_factory=dict)
 
 
-async def lines(log: Facts, partitions: int, told: OnProgress = silent) -> AsyncIterator[Line]:
+async def lines(log: Facts, partitions: int, told: OnProgress = ignore_progress) -> AsyncIterator[Line]:
     """Yield what a log has erased, hidden and revoked.
 
     For each partition:
@@ -166,11 +166,11 @@ async def _second(log: Facts, partition: int, left: _Left, told: OnProgress) -> 
             if (stream, subject) in left.hidden and kind not in ERASED:
                 memory = kind.startswith("memory.")  # a deleted memory has no grace period
                 yield Line("erased" if memory else "hidden", stream, subject, (link_of(record).hex(),))
-            elif kind in _OWNED and left.owners and _withheld(record, left):
+            elif kind in _OWNED and left.owners and _is_withheld(record, left):
                 yield Line("erased", stream, subject, (link_of(record).hex(),))
 
 
-def _withheld(record: FactRecord, left: _Left) -> bool:
+def _is_withheld(record: FactRecord, left: _Left) -> bool:
     """Return whether an owner's erasure that is under way hides this memory or message."""
     fact = decode_fact(record, linked=False)
     whose = getattr(fact.payload, "agent", None), getattr(fact.payload, "invoker", None)
@@ -183,7 +183,7 @@ def _withheld(record: FactRecord, left: _Left) -> bool:
 # ---- the file --------------------------------------------------------------------------------------------------------
 
 
-async def write(log: Facts, partitions: int, path: Path, created: str, told: OnProgress = silent) -> int:
+async def write(log: Facts, partitions: int, path: Path, created: str, told: OnProgress = ignore_progress) -> int:
     """Write the list of a log's erasures; return its number of lines. An existing file is replaced at the end."""
     fresh = path.with_name(f"{path.name}.part")
     count = 0
@@ -264,7 +264,9 @@ class ReturnedData:
     unknown: int = 0
 
 
-async def find_returned(log: Facts, partitions: int, erasures: Erasures, told: OnProgress = silent) -> ReturnedData:
+async def find_returned(
+    log: Facts, partitions: int, erasures: Erasures, told: OnProgress = ignore_progress
+) -> ReturnedData:
     """Search a log for everything on a list, except what already has a null record."""
     found = ReturnedData()
     for partition in range(partitions):

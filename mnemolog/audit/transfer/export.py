@@ -25,7 +25,7 @@ from mnemolog.audit.past.being_erased import HidingReader, StillShown
 from mnemolog.audit.past.state_at import Moment
 from mnemolog.audit.verification.chain_walk import Stand, stand_of
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.audit import OnProgress, silent
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.text_files import text_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position
@@ -91,7 +91,7 @@ async def export(
     folder: Path,
     manifest: ExportManifest,
     wanted: Chosen = lambda _: True,
-    told: OnProgress = silent,
+    told: OnProgress = ignore_progress,
 ) -> ExportManifest:
     """Write an export into an empty folder, and return its completed manifest.
 

@@ -25,7 +25,7 @@ from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json, hash_chain
 from mnemolog.domain.integrity.merkle import Tree
-from mnemolog.domain.ports.audit import OnProgress, silent
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.fact import SEALED
 from mnemolog.domain.values.ids import partition_of
@@ -173,7 +173,7 @@ class Walk:
             or not name.startswith(tenant + "/")
             or slot % self._partitions != self.partition
         ):
-            self._unlike(record, slot)
+            self._check_placement(record, slot)
         link = hash_chain.link(sealed, hashlib.sha256(value).digest())
         self.facts += 1
         epoch, offset = source_text.split(":")
@@ -199,7 +199,7 @@ class Walk:
         stream.last = time
         self._extend_chain(name, stream, version, link, said)
 
-    def _unlike(self, record: FactRecord, slot: int) -> None:
+    def _check_placement(self, record: FactRecord, slot: int) -> None:
         if partition_of(slot, self._partitions) != self.partition:
             self._found.wrong(f"fact {record.key} has slot {slot}, which does not belong to partition {self.partition}")
         elif record.headers["ce_type"] not in FACTS:
@@ -265,7 +265,7 @@ class Walk:
         self._catch_up(name, stream)
 
 
-async def walk_on(log: Facts, walk: Walk, told: OnProgress = silent) -> None:
+async def walk_on(log: Facts, walk: Walk, told: OnProgress = ignore_progress) -> None:
     """Check a partition from where `walk` is to the end of the log, then report what is missing."""
     async for page in read_until_explained(log, walk.partition, walk.find_gaps, walk.end, told):
         walk.take(page)
@@ -292,7 +292,7 @@ class Stand:
         return max(position.epoch for position in self.positions)
 
 
-async def stand_of(log: Facts, partitions: int, told: OnProgress = silent) -> Stand:
+async def stand_of(log: Facts, partitions: int, told: OnProgress = ignore_progress) -> Stand:
     """Check every partition of a log, and return how far it has come. Raises Corrupt if the log is inconsistent."""
     found, heads, erased = Differences(), dict[int, tuple[int, bytes]](), set[str]()
     ends, positions = list[int](), list[Position]()

@@ -11,7 +11,7 @@ from mnemolog.audit.log_reader import Differences, Facts, pages, retry_if_distur
 from mnemolog.audit.verification.chain_walk import Walk, walk_on
 from mnemolog.audit.verification.rederivation import ChainSummary, DerivationCounts, Derive, FoldedState, Share
 from mnemolog.audit.verification.stores import FoldedViews, Project, compare, fold_to
-from mnemolog.domain.ports.audit import OnProgress, StoredViews, silent
+from mnemolog.domain.ports.audit import OnProgress, StoredViews, ignore_progress
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.rules import Rules
@@ -69,7 +69,7 @@ class Check:
     rules: Sequence[Rules]
     views: StoredViews | None = None
     heads: Sequence[SlotHead] = ()
-    told: OnProgress = silent
+    told: OnProgress = ignore_progress
     apart: ParallelVerifier | None = None
 
 

@@ -25,7 +25,7 @@ from mnemolog.domain.codec import decode_command, decode_fact
 from mnemolog.domain.decider import Sealed, decide
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.fold import evolve
-from mnemolog.domain.ports.audit import OnProgress, silent
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import partition_of
@@ -170,7 +170,7 @@ class Derive:
         self._awaited: dict[tuple[str, int], bytes] = {}
         self.done = DerivationCounts()
 
-    async def run(self, log: Facts, walked: ChainSummary, told: OnProgress = silent) -> None:
+    async def run(self, log: Facts, walked: ChainSummary, told: OnProgress = ignore_progress) -> None:
         """Fold the facts whose commands are no longer kept, then derive the others."""
         share, decided = self._share, walked.position
         self._holes = walked.holes
@@ -188,7 +188,7 @@ class Derive:
             mine = [command for command in commands if share.has(command.key) and command.offset < decided.offset]
             self._state.expect(identify_commands(mine))
             for command in mine:
-                await self._one(command, Position(decided.epoch, command.offset), facts, oldest)
+                await self._derive_command(command, Position(decided.epoch, command.offset), facts, oldest)
             self._ends(commands, walked)
             at = commands[-1].offset + 1 if commands else decided.offset
             told(f"derive {share}", min(at, decided.offset) - first, decided.offset - first)
@@ -212,7 +212,7 @@ class Derive:
                 self._found.wrong(f"fact {record.key} names a command that is missing")
             self._fold(record)
 
-    async def _one(self, command: CommandRecord, source: Position, facts: _Ahead, oldest: Position) -> None:
+    async def _derive_command(self, command: CommandRecord, source: Position, facts: _Ahead, oldest: Position) -> None:
         records = await facts.below(Position(source.epoch, source.offset + 1))
         if records and _source(records[0]) < source:
             of = next((n for n, record in enumerate(records) if _source(record) >= source), len(records))
@@ -225,12 +225,12 @@ class Derive:
         slot = int(command.key) if command.key.isascii() and command.key.isdigit() else -1
         at = self._state.slot(slot).ordinal
         if slot >= 0 and slot not in self._torn:
-            self._torn[slot] = self._tear(slot, 0, at, at)
+            self._torn[slot] = self._find_last_tear(slot, 0, at, at)
         # If the facts before and after the erased ones name different rules, those of the erased ones are unknown.
         unsure = not records and self._is_next_erased(slot) and facts.rules != self._held.hash
         if slot >= 0 and at > self._torn[slot] and (command.value is None or unsure):
             following = max((int(r.headers["ordinal"]) + 1 for r in records), default=0)
-            self._torn[slot] = self._tear(slot, at, max(at, following), at)
+            self._torn[slot] = self._find_last_tear(slot, at, max(at, following), at)
         foreign = not self._by_hash.keys() >= {record.headers["rules"] for record in records}
         if records and not foreign:
             self._held = self._by_hash[records[0].headers["rules"]]
@@ -240,7 +240,7 @@ class Derive:
             return
         self._compare(self._decide_again(command, source, records), records, source)
 
-    def _tear(self, slot: int, first: int, below: int, now: int) -> int:
+    def _find_last_tear(self, slot: int, first: int, below: int, now: int) -> int:
         """Return the ordinal of the last `Erased` that removed facts which cannot be derived; -1 if there is none.
 
         These are the facts with ordinals from `first` to `below`, the erased ones directly after them, and everything

@@ -177,14 +177,14 @@ def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
     if row.said != canonical_json.text(wanted):  # the order of fields may differ, so compare the values
         there = row.fields
         if canonical_json.canonical(wanted) != canonical_json.canonical(there):
-            fields = sorted(name for name in wanted.keys() | there.keys() if not _same(wanted, there, name))
+            fields = sorted(name for name in wanted.keys() | there.keys() if not _has_same_field(wanted, there, name))
             return f"row {row.key} differs from the log in {', '.join(fields)}"
     if row.places != folded.places.get(row.key, {}):
         return f"row {row.key} has another place in an index than the log gives it"
     return ""
 
 
-def _same(one: Mapping[str, Any], other: Mapping[str, Any], name: str) -> bool:
+def _has_same_field(one: Mapping[str, Any], other: Mapping[str, Any], name: str) -> bool:
     return (
         name in one and name in other and canonical_json.canonical(one[name]) == canonical_json.canonical(other[name])
     )

@@ -22,7 +22,7 @@ from mnemolog.audit.past.being_erased import HidingReader
 from mnemolog.audit.past.history import HistoryEntry, history, lines, select_owned_facts
 from mnemolog.audit.past.state_at import LostEntry, Moment, PastRow, PastState, replay_state
 from mnemolog.cli.terminal.moments import instant, moment
-from mnemolog.cli.terminal.options import Subcommands, as_json, common, runtime, sub, verbs
+from mnemolog.cli.terminal.options import Subcommands, add_common_options, add_subcommand, as_json, runtime, verbs
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.aggregates.session import SessionCreated
@@ -153,7 +153,7 @@ async def _entries(here: AuditLog, about: About) -> tuple[Sequence[HistoryEntry]
 
 async def _of_stream(log: SqliteLog, name: str) -> Sequence[HistoryEntry]:
     """Return a stream's entries. Read only this stream, and the facts that may hide its entries."""
-    records, hiding = _present(await log.stream(name)), HidingReader(log)
+    records, hiding = _select_present(await log.stream(name)), HidingReader(log)
     hiding.learn([*records, *await log.owners_erased(tenant_of(name))])
     for fact in (decode_fact(record, linked=False) for record in records):
         if isinstance(fact.payload, SessionCreated):
@@ -174,10 +174,10 @@ async def _of_command(here: AuditLog, where: Sequence[int], command: str) -> Seq
     hiding = HidingReader(here.log)
     records = await collect_records(hiding, where, lambda record: record.headers.get("stream") in streams)
     await hiding.caught_up(where)
-    return [entry for entry in history(_present(records), hiding) if entry.command == command]
+    return [entry for entry in history(_select_present(records), hiding) if entry.command == command]
 
 
-def _present(records: Iterable[FactRecord]) -> list[FactRecord]:
+def _select_present(records: Iterable[FactRecord]) -> list[FactRecord]:
     return [record for record in records if record.value is not None]
 
 
@@ -193,7 +193,7 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
         options.stream,
         options.actor,
         None if options.since is None else instant("--since", options.since),
-        _before(options),
+        _parse_period_end(options),
     )
     limit = _MOST if options.limit is None else options.limit
     if limit < 1:
@@ -223,7 +223,7 @@ def _line(record: UsageRecord) -> str:
     return f"{times}  {record.tenant}  {record.actor}  {record.action} of {where}: {counts}{said}"
 
 
-def _before(options: argparse.Namespace) -> int | None:
+def _parse_period_end(options: argparse.Namespace) -> int | None:
     """Return the end of the period in µs, exclusive."""
     if options.until is not None:
         return instant("--until", options.until, until=True) + 1
@@ -244,8 +244,8 @@ def add_audit(parser: argparse.ArgumentParser) -> None:
 
 
 def _verb(group: Subcommands, name: str, what: str) -> argparse.ArgumentParser:
-    command = sub(group, name, what)
-    common(command)
+    command = add_subcommand(group, name, what)
+    add_common_options(command)
     runtime(command, "where the log is")
     return command
 

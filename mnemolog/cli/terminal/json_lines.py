@@ -15,7 +15,7 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.text_files import check_line, why
+from mnemolog.domain.text_files import check_line, explain_json_error
 from mnemolog.domain.values.errors import Malformed
 
 _ASIDE = ("#", "//", "```")
@@ -35,25 +35,25 @@ class Document(NamedTuple):
 
 def documents(lines: Iterator[str]) -> Iterator[Document]:
     """Yield the objects in the lines of a file."""
-    numbered = ((number, line) for number, line in enumerate(lines, 1) if not _aside(line))
+    numbered = ((number, line) for number, line in enumerate(lines, 1) if not _is_comment(line))
     first = next(numbered, None)
     if first is None:
         return
     following = next(numbered, None)
     rest = chain([one for one in (first, following) if one is not None], numbered)
     if first[1].lstrip().startswith("[") or (_begins(first[1]) and (following is None or not _is_whole(following[1]))):
-        yield from _all(list(rest))
+        yield from _parse_document(list(rest))
         return
     for number, line in rest:
-        yield _one(number, line)
+        yield _parse_line(number, line)
 
 
-def _aside(line: str) -> bool:
+def _is_comment(line: str) -> bool:
     text = line.strip()
     return not text or text.startswith(_ASIDE)
 
 
-def _one(number: int, line: str) -> Document:
+def _parse_line(number: int, line: str) -> Document:
     """Parse the object in one line."""
     try:
         text = check_line(line, number).strip()
@@ -63,7 +63,7 @@ def _one(number: int, line: str) -> Document:
     except Malformed as error:
         return Document(number, why=str(error).replace(f"line {number} is", "the line is", 1))
     except json.JSONDecodeError as error:
-        return Document(number, why=why(error, number).replace("no valid", "the line is not valid", 1))
+        return Document(number, why=explain_json_error(error, number).replace("no valid", "the line is not valid", 1))
     except ValueError as error:
         return Document(number, why=f"the line is not valid JSON: {str(error)[:200]}")
 
@@ -93,7 +93,7 @@ def _is_whole(line: str) -> bool:
         return text.endswith("}")
 
 
-def _all(numbered: list[tuple[int, str]]) -> Iterator[Document]:
+def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
     """Parse an array, or objects over several lines. If there is a mistake, yield only that."""
     try:
         text = "\n".join(check_line(line, number) for number, line in numbered)
@@ -103,7 +103,7 @@ def _all(numbered: list[tuple[int, str]]) -> Iterator[Document]:
         return
     except json.JSONDecodeError as error:
         line = numbered[min(error.lineno, len(numbered)) - 1][0]
-        said = why(error, line - error.lineno + 1)
+        said = explain_json_error(error, line - error.lineno + 1)
         yield Document(line, why=f"{said}; nothing of the file was taken", whole=True)
         return
     except (ValueError, RecursionError) as error:

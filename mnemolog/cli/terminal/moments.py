@@ -88,7 +88,7 @@ def understood(text: str, now: int, *, until: bool = False, zone: tzinfo | None 
     written = " ".join(text.split())
     if written.isdecimal() and len(written) in {_SECONDS, _MILLISECONDS}:
         return _describe_time(int(written) * (1_000_000 if len(written) == _SECONDS else 1_000), zone)
-    exact = _exact(written)
+    exact = _parse_iso(written)
     if exact is not None and exact.tzinfo is not None:
         return ParsedTime(from_datetime(exact))
     said, zone = (written, zone) if exact is not None else _split_zone(written, zone)
@@ -96,15 +96,15 @@ def understood(text: str, now: int, *, until: bool = False, zone: tzinfo | None 
     if said.lower() in {"now", ""}:
         return _describe_time(now, zone)
     span = _span(said.lower(), here) if exact is None else _Span(exact)
-    at = _at(span.begin, zone, late=until)
+    at = _resolve_local_time(span.begin, zone, late=until)
     if until and span.end is not None:
-        at = _at(span.end, zone, late=False) - 1
-        if _at(span.begin, zone, late=False) <= now <= at:
+        at = _resolve_local_time(span.end, zone, late=False) - 1
+        if _resolve_local_time(span.begin, zone, late=False) <= now <= at:
             at = now
     return _describe_time(at, zone)
 
 
-def _exact(text: str) -> datetime | None:
+def _parse_iso(text: str) -> datetime | None:
     """Return a date with a time in ISO 8601; None for anything else, even for a date alone."""
     if len(text) <= len("2026-12-18") or not text[:4].isdecimal():
         return None
@@ -136,7 +136,7 @@ def _split_zone(text: str, zone: tzinfo | None) -> tuple[str, tzinfo | None]:
 def _span(text: str, here: datetime) -> _Span:
     """Parse a day with or without a time, a month, or a time ago. Raises ValueError."""
     if found := _AGO.fullmatch(text):
-        return _Span(_ago(here, 1 if found[1][0] in "ao" else int(found[1]), found[2]))
+        return _Span(_subtract_duration(here, 1 if found[1][0] in "ao" else int(found[1]), found[2]))
     if _AMBIGUOUS.fullmatch(text):
         message = "write the year first: which of the others is the month differs between countries"
         raise ValueError(message)
@@ -170,7 +170,7 @@ def _day(text: str, here: datetime) -> tuple[date, date] | None:
     return None
 
 
-def _ago(here: datetime, count: int, unit: str) -> datetime:
+def _subtract_duration(here: datetime, count: int, unit: str) -> datetime:
     """Subtract a duration in local time: a day ago is the same time of day, even if the clocks have changed."""
     if unit in {"month", "year"}:
         return datetime.combine(_months(here.date(), -count * (1 if unit == "month" else _NOON)), here.time())
@@ -206,15 +206,15 @@ def _midnight(day: date) -> datetime:
     return datetime.combine(day, time())
 
 
-def _at(shown: datetime, zone: tzinfo | None, *, late: bool) -> int:
+def _resolve_local_time(shown: datetime, zone: tzinfo | None, *, late: bool) -> int:
     """Return the time (µs) at which clocks show this. If they do so twice, `late` selects the second."""
-    first = _aware(shown.replace(fold=0), zone)
-    second = _aware(shown.replace(fold=1), zone)
+    first = _attach_zone(shown.replace(fold=0), zone)
+    second = _attach_zone(shown.replace(fold=1), zone)
     twice = from_datetime(second) > from_datetime(first)  # if clocks are put forward, the order is reversed
     return from_datetime(second if late and twice else first)
 
 
-def _aware(shown: datetime, zone: tzinfo | None) -> datetime:
+def _attach_zone(shown: datetime, zone: tzinfo | None) -> datetime:
     return shown.astimezone() if zone is None else shown.replace(tzinfo=zone)
 
 

@@ -10,7 +10,7 @@ from typing import TypeAlias
 Subcommands: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"  # noqa: SLF001 -- argparse has no other name
 
 
-def sub(group: Subcommands, name: str, what: str) -> argparse.ArgumentParser:
+def add_subcommand(group: Subcommands, name: str, what: str) -> argparse.ArgumentParser:
     """Add a command; `what` says what it does, in lower case."""
     return group.add_parser(name, help=what, description=f"{what[0].upper()}{what[1:]}.")
 
@@ -20,7 +20,7 @@ def verbs(parser: argparse.ArgumentParser, metavar: str = "COMMAND") -> Subcomma
     return parser.add_subparsers(title="commands", required=True, metavar=metavar)
 
 
-def common(command: argparse.ArgumentParser) -> None:
+def add_common_options(command: argparse.ArgumentParser) -> None:
     """Add the options that all commands have."""
     command.add_argument("--data", metavar="DIR", help="the data folder (default ./mnemolog-data)")
     command.add_argument("--config", metavar="FILE", type=Path, help="a TOML file of settings")
@@ -46,7 +46,7 @@ def count(text: str) -> int:
 
 def bind_command(command: argparse.ArgumentParser, run: Callable[..., int], **defaults: str) -> None:
     """Add the options of a command that works on either runtime, and set the function that runs it."""
-    common(command)
+    add_common_options(command)
     runtime(command, "where the data is")
     as_json(command)
     command.set_defaults(run=run, **defaults)

@@ -14,7 +14,7 @@ from pathlib import Path
 from mnemolog.domain.values.errors import Unavailable
 
 
-def out(parser: argparse.ArgumentParser) -> None:
+def add_out_option(parser: argparse.ArgumentParser) -> None:
     """Add the option `--out`."""
     said = "write it as JSON into this new file, which only you can read, instead of printing it"
     parser.add_argument("--out", type=Path, metavar="FILE", help=said)

@@ -24,7 +24,7 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
 
     shown = Table(*columns, box=None, header_style="bold", pad_edge=False, collapse_padding=True)
     for row in rows:
-        shown.add_row(*(Text(harmless(cell), overflow="fold") for cell in row))
+        shown.add_row(*(Text(strip_controls(cell), overflow="fold") for cell in row))
     Console(highlight=False).print(shown)
 
 
@@ -33,7 +33,7 @@ def line(*parts: tuple[str, str]) -> None:
     from rich.console import Console
     from rich.text import Text
 
-    shown = Text("  ").join(Text(harmless(text), style) for text, style in parts if text)
+    shown = Text("  ").join(Text(strip_controls(text), style) for text, style in parts if text)
     Console(highlight=False).print(shown, no_wrap=True, overflow="ellipsis")
 
 
@@ -44,6 +44,6 @@ def escape_controls(line: str) -> str:
     return "".join(c if c.isprintable() or c in _JOINS else json.dumps(c)[1:-1] for c in line)
 
 
-def harmless(text: str) -> str:
+def strip_controls(text: str) -> str:
     """Return a text without control characters, which a terminal would obey. The text may come from anybody."""
     return "".join(c if c.isprintable() or c in _JOINS else "\N{REPLACEMENT CHARACTER}" for c in text)

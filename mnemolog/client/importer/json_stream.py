@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from mnemolog.client.importer.items import Problem, Record
-from mnemolog.domain.text_files import check_line, why
+from mnemolog.domain.text_files import check_line, explain_json_error
 from mnemolog.domain.values.errors import Malformed
 
 MAX_RECORD = 128 << 20
@@ -110,7 +110,7 @@ class JsonStream:
 
     def _explain(self, error: Exception) -> str:
         if isinstance(error, json.JSONDecodeError):
-            return why(error, self._line - error.doc.count("\n", 0, self._at))
+            return explain_json_error(error, self._line - error.doc.count("\n", 0, self._at))
         return "it is nested too deep" if isinstance(error, RecursionError) else str(error)[:200]
 
     def _find_next_record(self, *, in_array: bool) -> bool:

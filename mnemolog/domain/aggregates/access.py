@@ -21,7 +21,7 @@ from mnemolog.domain.integrity.signatures import RESERVED
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.schema import Command, Name, Part, Payload, Target, dump_given
-from mnemolog.domain.values.streams import single
+from mnemolog.domain.values.streams import name_singleton
 
 CredentialId = Annotated[str, Field(min_length=1, max_length=128, pattern=r"^[A-Za-z0-9._~-]+$")]
 Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
@@ -361,9 +361,9 @@ def revoke_key(seen: StateReader, case: DecisionContext, command: RevokeKey) -> 
 
 
 def _draft(case: DecisionContext, payload: Payload, part: int | None = None) -> Draft:
-    return Draft(single(case.tenant, "access"), "access", payload, part)
+    return Draft(name_singleton(case.tenant, "access"), "access", payload, part)
 
 
 def _state(seen: StateReader, case: DecisionContext) -> AccessState:
-    found = seen.stream(single(case.tenant, "access"))
+    found = seen.stream(name_singleton(case.tenant, "access"))
     return found.body if found and isinstance(found.body, AccessState) else AccessState()

@@ -12,7 +12,7 @@ from pydantic import Field, model_validator
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Delta, Draft, PolicyState, StateReader
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import Command, Part, Payload, Target, dump_given
-from mnemolog.domain.values.streams import single
+from mnemolog.domain.values.streams import name_singleton
 
 Days = Annotated[int, Field(ge=0, le=1_000_000)]
 
@@ -63,4 +63,6 @@ def evolve(seen: StateReader, state: PolicyState | None, fact: Fact, delta: Delt
 def set_retention(seen: StateReader, case: DecisionContext, command: SetRetention) -> Decision:
     """Set what was given; any value may follow any other."""
     del seen
-    return [Draft(single(case.tenant, "policy"), "policy", RetentionSet(**dump_given(command.parts[0])), part=0)]
+    return [
+        Draft(name_singleton(case.tenant, "policy"), "policy", RetentionSet(**dump_given(command.parts[0])), part=0)
+    ]

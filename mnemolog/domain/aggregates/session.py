@@ -25,7 +25,7 @@ from mnemolog.domain.aggregates.session_commands import (
     UpdateEvents,
     UpdateSession,
 )
-from mnemolog.domain.aggregates.space import free, inside, no_space, readable_space
+from mnemolog.domain.aggregates.space import free, make_space_mark, no_space, readable_space
 from mnemolog.domain.aggregates.state import (
     Decision,
     DecisionContext,
@@ -155,7 +155,9 @@ def evolve(seen: StateReader, state: SessionState | None, fact: Fact, delta: Del
             key = _key_mark(seen, created.space, created.deduplication_key)
             if key:
                 delta.keys[key] = own_id(fact.stream)
-            delta.owned[inside(seen, created.space), fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
+            delta.owned[make_space_mark(seen, created.space), fact.ordinal] = Owned(
+                fact.ordinal, fact.stream, fact.subject
+            )
             return state._replace(
                 ordinal=fact.ordinal,
                 space=created.space,
@@ -221,7 +223,7 @@ def _evolve_erased(
         # A range of the whole session: its creation was erased, too, and every replay must give the same state.
         free(seen, state.key, fact, delta)
         if state.space:
-            delta.owned[inside(seen, state.space), state.ordinal] = None
+            delta.owned[make_space_mark(seen, state.space), state.ordinal] = None
         state = SessionState(deleted=True)
     if erased.ended:
         return Ended()
@@ -311,7 +313,7 @@ def change_events(seen: StateReader, case: DecisionContext, command: UpdateEvent
         return state
     name = _stream(case, command.target)
     for change in command.parts:
-        if refused := _unchangeable(seen.token(name, change.sequence_id), change):
+        if refused := _check_changeable(seen.token(name, change.sequence_id), change):
             return refused
     if refused := _foreign_emitter(seen, state, (c.emitter for c in command.parts if c.emitter)):
         return refused
@@ -368,7 +370,7 @@ def _foreign_emitter(seen: StateReader, state: SessionState, emitters: Iterable[
     )
 
 
-def _unchangeable(token: EventToken | None, change: EventChange) -> Rejected | None:
+def _check_changeable(token: EventToken | None, change: EventChange) -> Rejected | None:
     if token is None or not token.live:
         return _no_event(change.sequence_id)
     if change.created_at is None:

@@ -157,7 +157,7 @@ def free(seen: StateReader, key: bytes, fact: Fact, delta: Delta) -> None:
         delta.keys[key] = None
 
 
-def inside(seen: StateReader, space: str) -> bytes:
+def make_space_mark(seen: StateReader, space: str) -> bytes:
     """Return the mark by which the state finds a space's sessions."""
     return seen.mark("inside", space)
 

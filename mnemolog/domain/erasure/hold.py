@@ -28,7 +28,7 @@ _SESSIONS = 10_000
 
 def refusal(seen: StateReader, case: DecisionContext, command: Command) -> Rejected | None:
     """Return a rejection if the command deletes data under a legal hold, otherwise None."""
-    about = _about(command)
+    about = _find_deletion_target(command)
     if about is None or not seen.list_owned(make_hold_mark(seen, case.slot), 1):
         return None
     if isinstance(command, owner.EraseOwner | message.DeleteConversation):
@@ -40,7 +40,7 @@ def refusal(seen: StateReader, case: DecisionContext, command: Command) -> Rejec
     )
 
 
-def _about(command: Command) -> tuple[str, str] | None:  # noqa: PLR0911 -- a case for each deletion
+def _find_deletion_target(command: Command) -> tuple[str, str] | None:  # noqa: PLR0911 -- a case for each deletion
     """Return kind and id of what a command deletes; None if it deletes nothing or continues a deletion."""
     match command:
         case owner.EraseOwner() | message.DeleteConversation():
@@ -83,7 +83,7 @@ def _marks(seen: StateReader, case: DecisionContext, kind: str, identifier: str)
                 yield above.body.owner
         case SpaceState(owner=mark):
             yield mark
-            for row in seen.list_owned(space.inside(seen, identifier), _SESSIONS):
+            for row in seen.list_owned(space.make_space_mark(seen, identifier), _SESSIONS):
                 session = seen.stream(row.stream)
                 if session and isinstance(session.body, SessionState):
                     yield from session.body.participants

@@ -147,13 +147,13 @@ def inventory(seen: StateReader, rules: Rules, owner: bytes, limit: int) -> Sequ
     asked = limit
     while True:
         rows = seen.list_owned(owner, asked)
-        left = [row for row in rows if _there(seen, row)]
+        left = [row for row in rows if _has_facts_left(seen, row)]
         if len(left) >= limit or len(rows) < asked:
             return left[:limit]
         asked *= 2
 
 
-def _there(seen: StateReader, row: Owned) -> bool:
+def _has_facts_left(seen: StateReader, row: Owned) -> bool:
     """Tell whether a stream, or one message of a group, still has facts to erase."""
     found = seen.stream(row.stream)
     if found is None or isinstance(found.body, Ended):

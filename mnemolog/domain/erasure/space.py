@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mnemolog.domain.aggregates.space import SpaceDeleted, SpaceErased, inside, no_space
+from mnemolog.domain.aggregates.space import SpaceDeleted, SpaceErased, make_space_mark, no_space
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, SpaceState, StateReader, Written
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.erasure import session as session_erasure
@@ -70,7 +70,7 @@ def _range(seen: StateReader, case: DecisionContext, name: str, room: int) -> De
 
 
 def _sessions(seen: StateReader, case: DecisionContext, name: str, limit: int) -> list[str]:
-    rows = ranges.inventory(seen, case.rules, inside(seen, own_id(name)), limit)
+    rows = ranges.inventory(seen, case.rules, make_space_mark(seen, own_id(name)), limit)
     return [row.stream for row in rows]
 
 

@@ -123,7 +123,7 @@ OnProgress = Callable[[str, int, int], None]
 """Called with (current step, amount done, total or 0 if unknown), from any thread: for a progress bar."""
 
 
-def silent(_what: str, _done: int, _whole: int) -> None:
+def ignore_progress(_what: str, _done: int, _whole: int) -> None:
     """Report no progress."""
 
 
@@ -149,16 +149,16 @@ Earlier = dict[tuple[str, str], list[Json]]
 class Audits(Protocol):
     """Questions about the past, answered from the log. Raises NotAsked if a question is not valid."""
 
-    async def history(self, question: AuditQuestion, told: OnProgress = silent) -> Json:
+    async def history(self, question: AuditQuestion, told: OnProgress = ignore_progress) -> Json:
         """Return `entries`, oldest first, and the number of streams whose owner is no longer known."""
         ...
 
-    async def state(self, question: AuditQuestion, as_of: str, told: OnProgress = silent) -> Json:
+    async def state(self, question: AuditQuestion, as_of: str, told: OnProgress = ignore_progress) -> Json:
         """Return `rows` as they were at a time or position, and what has been `erased` since then."""
         ...
 
     async def search(
-        self, scope: Scope, query: str, threshold: float, top: int, as_of: str, told: OnProgress = silent
+        self, scope: Scope, query: str, threshold: float, top: int, as_of: str, told: OnProgress = ignore_progress
     ) -> Json:
         """Rank a scope's memories as they were then, by exact search. Also return the `model` and what was `erased`."""
         ...

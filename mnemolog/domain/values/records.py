@@ -105,7 +105,7 @@ class _Valued(Protocol):
 _Record = TypeVar("_Record", bound=_Valued)
 
 
-def full(records: Sequence[_Valued], limit: int) -> bool:
+def is_full_page(records: Sequence[_Valued], limit: int) -> bool:
     """Tell whether a read of a log ended at its limit or at `READ_BYTES`, so that there may be more."""
     return len(records) >= limit or sum(len(record.value or b"") for record in records) >= READ_BYTES
 

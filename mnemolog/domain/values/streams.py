@@ -17,7 +17,7 @@ def stream(tenant: str, kind: StreamKind, identifier: str) -> str:
     return f"{tenant}/{kind}/{identifier}"
 
 
-def single(tenant: str, kind: Single) -> str:
+def name_singleton(tenant: str, kind: Single) -> str:
     """Return the name of a stream of which each tenant has only one."""
     return f"{tenant}/{kind}"
 

@@ -115,17 +115,21 @@ async def verify_token(
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
         return Invalid()
     if (named := claimed.get("iss")) != issuer.url:  # its keys are not fetched
-        return Invalid() if named is None else Invalid(f"it is from the issuer {_short(named)}, not {issuer.url!r}")
+        return (
+            Invalid()
+            if named is None
+            else Invalid(f"it is from the issuer {_shorten_for_log(named)}, not {issuer.url!r}")
+        )
     identifier = header.get("kid")
     if not isinstance(identifier, str | None):
         return Invalid("its key has no valid id")
     key = await issuer.keys.key(identifier)
     allowed = _list_algorithms(key)
     if key is None:
-        return Invalid(f"the issuer does not show its key {_short(identifier)}, or not any more")
+        return Invalid(f"the issuer does not show its key {_shorten_for_log(identifier)}, or not any more")
     if header.get("alg") not in allowed:
         return Invalid(
-            f"it is signed with {_short(header.get('alg'))}, and its key is for {', '.join(sorted(allowed))}"
+            f"it is signed with {_shorten_for_log(header.get('alg'))}, and its key is for {', '.join(sorted(allowed))}"
         )
     options: Any = {"require": _REQUIRED, "verify_exp": False, "verify_iat": False, "verify_nbf": False}
     client = claimed.get("client_id")
@@ -135,13 +139,17 @@ async def verify_token(
             credential, key.key, sorted(allowed), options, audience=audience, issuer=issuer.url
         )
     except jwt.MissingRequiredClaimError as error:
-        hint = f", and MNEMOLOG_OIDC_CLIENT_IDS lacks {_short(client)}" if error.claim == "aud" and client else ""
+        hint = (
+            f", and MNEMOLOG_OIDC_CLIENT_IDS lacks {_shorten_for_log(client)}"
+            if error.claim == "aud" and client
+            else ""
+        )
         return Invalid(f"it has no claim {error.claim}{hint}")
     except jwt.InvalidAudienceError:
-        return Invalid(f"it is for the audience {_short(claimed.get('aud'))}, not for {audience!r}")
+        return Invalid(f"it is for the audience {_shorten_for_log(claimed.get('aud'))}, not for {audience!r}")
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError) as error:
         return Invalid(f"its signature or a claim is not valid ({type(error).__name__})")
-    untimely = _untimely(claims, now // SECOND)
+    untimely = _explain_untimely(claims, now // SECOND)
     return Invalid(untimely) if untimely else claims
 
 
@@ -154,7 +162,7 @@ def _list_algorithms(key: jwt.PyJWK | None) -> frozenset[str]:
     return kind if named is None else kind & {named}
 
 
-def _untimely(claims: Mapping[str, Any], now: int) -> str:
+def _explain_untimely(claims: Mapping[str, Any], now: int) -> str:
     """Return why a token is not valid at this time, by our own clock, which tests can set; nothing if it is."""
     until, since = claims["exp"], claims.get("nbf", 0)
     if not _number(until) or not _number(since):
@@ -177,7 +185,7 @@ def read_principal(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Inv
     if wrong := [name for name, good in named.items() if not good]:
         return Invalid(f"it has no valid claim {' and '.join(wrong)}; it has {', '.join(sorted(claims))}")
     if issuer.tenants and tenant not in issuer.tenants:
-        return Invalid(f"MNEMOLOG_OIDC_TENANTS does not have its tenant {_short(tenant)}")
+        return Invalid(f"MNEMOLOG_OIDC_TENANTS does not have its tenant {_shorten_for_log(tenant)}")
     held = claim(claims, issuer.roles)
     given = held.split() if isinstance(held, str) else held if isinstance(held, list | dict) else []
     rights = {ours for theirs, ours in ROLES.items() if theirs in given}
@@ -213,6 +221,6 @@ def _number(value: Any) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
-def _short(value: Any) -> str:
+def _shorten_for_log(value: Any) -> str:
     """Return what a token says as it can stand in a log: in one line, and not too long."""
     return ascii(value)[:_TOLD]

@@ -59,7 +59,7 @@ class ConsoleAuth:
         self._over = Spent()
         """The ids of sessions that were signed out here."""
 
-    async def enters(self, gateway: Gateway, request: Request, entrance: AuthScheme) -> Principal:
+    async def identify_caller(self, gateway: Gateway, request: Request, entrance: AuthScheme) -> Principal:
         """Return who sends a request. Raises Problem if it does not come from the console, or nobody is signed in."""
         _refuse_others(request)
         if gateway.settings.no_auth:
@@ -74,7 +74,7 @@ class ConsoleAuth:
     def operations(self) -> tuple[Operation, ...]:
         """Return the routes to sign in and out. Only the console uses them."""
 
-        def one(method: str, handle: Any, summary: str, path: str = "session") -> Operation:
+        def make_operation(method: str, handle: Any, summary: str, path: str = "session") -> Operation:
             return Operation(
                 method=method,
                 path=f"{API}/{path}",
@@ -87,10 +87,10 @@ class ConsoleAuth:
             )
 
         return (
-            one("GET", self.show, "Who is signed in"),
-            one("POST", self.sign_in, "Sign in"),
-            one("DELETE", self.sign_out, "Sign out"),
-            one("POST", self.begin, "Begin to sign in at the OIDC issuer", "session/issuer"),
+            make_operation("GET", self.show, "Who is signed in"),
+            make_operation("POST", self.sign_in, "Sign in"),
+            make_operation("DELETE", self.sign_out, "Sign out"),
+            make_operation("POST", self.begin, "Begin to sign in at the OIDC issuer", "session/issuer"),
         )
 
     async def show(self, call: Call) -> Response:

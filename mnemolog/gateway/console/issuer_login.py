@@ -123,7 +123,7 @@ class IssuerLogin:
             raise Problem(Failure.UNAUTHENTICATED, _OLD)
         if sender not in {None, issuer.url}:  # RFC 9207
             why = f"the answer is from the issuer {ascii(sender)[:_TOLD]}, not {issuer.url!r}"
-            raise _wrong(why)
+            raise _refuse_answer(why)
         self._spent.add(state, self._now() + LONGEST, self._now())
         verifier = self._secret("verifier", state)
         form = {"grant_type": "authorization_code", "code": code, "redirect_uri": page, "code_verifier": verifier}
@@ -158,10 +158,10 @@ class IssuerLogin:
         proof = await oidc.verify_token(issuer, str(tokens.get("id_token")), now, provider.client)
         if isinstance(proof, oidc.Invalid):
             why = f"the ID token is not valid: {proof.why or 'it cannot be read'}"
-            raise _wrong(why)
+            raise _refuse_answer(why)
         if proof.get("nonce") != nonce or proof.get("azp", provider.client) != provider.client:
             why = "the ID token was made for another sign-in or client"
-            raise _wrong(why)
+            raise _refuse_answer(why)
         granted = await oidc.verify_token(
             issuer, str(tokens.get("access_token")), now, issuer.audience, issuer.client_ids
         )
@@ -201,7 +201,7 @@ def _text(raw: bytes) -> str:
     return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
 
 
-def _wrong(why: str) -> ServiceError:
+def _refuse_answer(why: str) -> ServiceError:
     """Log why an answer of the issuer lets nobody in, and return the error to raise."""
     _log.warning("somebody could not sign in at the issuer: %s", why)
     return Problem(Failure.UNAUTHENTICATED, _WRONG)

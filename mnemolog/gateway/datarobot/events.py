@@ -63,7 +63,7 @@ async def update(call: Call) -> Response:
     """Change an event, if it still has the `createdAt` that the caller saw."""
     sequence = _sequence(call)
     fields: dict[str, Any] = {"sequenceId": sequence}
-    token = parsing.last(parsing.query(call.request), "createdAt")
+    token = parsing.get_last_value(parsing.query(call.request), "createdAt")
     if token is not None:
         _check_time(token, "query", "createdAt")
         fields["createdAt"] = token
@@ -111,7 +111,7 @@ async def list_events(call: Call) -> Response:
         page = Paging(0, min(newest, page.limit))
         newest = page.limit
     session = await readable_session(call, space_id(call), session_id(call))
-    wanted = EventFilter(parsing.last(parameters, "eventType"), newest, page.offset, page.limit)
+    wanted = EventFilter(parsing.get_last_value(parameters, "eventType"), newest, page.offset, page.limit)
     rows, total = await call.ports.queries.events(call.principal.tenant, session["id"], wanted)
     call.record_usage("list", len(rows), stream=f"session/{session['id']}")
     return render_page([event_of(row) for row in rows], page, total)

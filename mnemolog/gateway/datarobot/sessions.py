@@ -56,12 +56,12 @@ async def list_sessions(call: Call) -> Response:
     """List the sessions of a memory space by time of creation."""
     parameters = parsing.query(call.request)
     page = parse_paging(parameters)
-    part = parsing.last(parameters, "description") or None
+    part = parsing.get_last_value(parameters, "description") or None
     if part is not None and len(part) < _SHORTEST_SEARCH:
         message = f"must have {_SHORTEST_SEARCH} characters or more"
         raise invalid(message, "query", "description", kind="string_too_short")
     wanted = SessionFilter(
-        tuple(parameters.get("participants", ())), part, parsing.last(parameters, "deduplicationKey")
+        tuple(parameters.get("participants", ())), part, parsing.get_last_value(parameters, "deduplicationKey")
     )
     space = await readable_space(call, space_id(call))
     tenant = call.principal.tenant

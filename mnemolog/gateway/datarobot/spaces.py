@@ -52,7 +52,7 @@ async def list_spaces(call: Call) -> Response:
     With a deduplication key, list only the caller's own.
     """
     parameters = parsing.query(call.request)
-    page, key = parse_paging(parameters), parsing.last(parameters, "deduplicationKey")
+    page, key = parse_paging(parameters), parsing.get_last_value(parameters, "deduplicationKey")
     user = call.principal.user if key is None else call.principal.speaker
     rows, total = await call.ports.queries.spaces(call.principal.tenant, user, key, page.offset, page.limit)
     call.record_usage("list", len(rows))

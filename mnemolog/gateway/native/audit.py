@@ -15,7 +15,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from starlette.responses import Response, StreamingResponse
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.audit import AuditQuestion, Audits, NotAsked, OnProgress, silent
+from mnemolog.domain.ports.audit import AuditQuestion, Audits, NotAsked, OnProgress, ignore_progress
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.outcomes import Reason
@@ -73,7 +73,7 @@ async def show_history(call: Call) -> Response:
 
 async def show_state(call: Call) -> Response:
     """Return the past state of a stream, of an owner or of the whole tenant."""
-    as_of = parsing.last(parsing.query(call.request), "asOf")
+    as_of = parsing.get_last_value(parsing.query(call.request), "asOf")
     if as_of is None:
         message = "say as of when"
         raise invalid(message, "query", "asOf")
@@ -108,10 +108,10 @@ async def show_usage(call: Call) -> Response:
     limit = parsing.parse_int(asked, "limit", least=1, most=USAGE_MOST)
     wanted = UsageFilter(
         call.principal.tenant,
-        parsing.last(asked, "agentID"),
-        parsing.last(asked, "invokerID"),
-        parsing.last(asked, "stream"),
-        parsing.last(asked, "actor"),
+        parsing.get_last_value(asked, "agentID"),
+        parsing.get_last_value(asked, "invokerID"),
+        parsing.get_last_value(asked, "stream"),
+        parsing.get_last_value(asked, "actor"),
         _instant(asked, "since"),
         _instant(asked, "before"),
     )
@@ -123,7 +123,9 @@ async def show_usage(call: Call) -> Response:
 def _question(call: Call) -> AuditQuestion:
     asked = parsing.query(call.request)
     names = {"stream": "stream", "agentID": "agent", "invokerID": "invoker", "command": "command"}
-    return AuditQuestion(call.principal.tenant, **{name: parsing.last(asked, wire) for wire, name in names.items()})
+    return AuditQuestion(
+        call.principal.tenant, **{name: parsing.get_last_value(asked, wire) for wire, name in names.items()}
+    )
 
 
 def _record_usage(call: Call, question: AuditQuestion, found: int) -> None:
@@ -132,7 +134,7 @@ def _record_usage(call: Call, question: AuditQuestion, found: int) -> None:
 
 
 def _instant(asked: dict[str, list[str]], name: str) -> int | None:
-    text = parsing.last(asked, name)
+    text = parsing.get_last_value(asked, name)
     try:
         return None if text is None else from_text(text)
     except (ValueError, OverflowError):
@@ -147,7 +149,7 @@ async def _run_audit(call: Call, find: Find) -> Response:
     if LINES in call.request.headers.get("accept", ""):
         return StreamingResponse(_stream_progress(audits, find), media_type=LINES)
     try:
-        return answer(await find(audits, silent))
+        return answer(await find(audits, ignore_progress))
     except NotAsked as error:
         raise Problem(Reason.INVALID, str(error)) from None
 

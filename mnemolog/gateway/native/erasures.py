@@ -78,7 +78,7 @@ async def extractions(call: Call) -> Response:
 
 async def complete(call: Call) -> Response:
     """Record that the memories of a session have been extracted. By default, this hides the session."""
-    through = nonempty(through=parsing.last(parsing.query(call.request), "through"))
+    through = nonempty(through=parsing.get_last_value(parsing.query(call.request), "through"))
     target = parse_request(ExtractedTarget, dump_given(await session_target(call)) | through)
     await call.send(CompleteExtraction(target=target), SESSION)
     return answer_no_content()

@@ -44,7 +44,7 @@ async def show_changes(call: Call) -> Response:
         raise Problem(Failure.AWAY, "this server cannot tell its changes")
     asked = parsing.query(call.request)
     wanted = ChangeFilter(call.principal.tenant, _kinds(asked), _text(asked))
-    before, after = parsing.last(asked, "before"), parsing.last(asked, "after")
+    before, after = parsing.get_last_value(asked, "before"), parsing.get_last_value(asked, "after")
     limit = parsing.parse_int(asked, "limit", least=1, most=MOST) or LIMIT
     if before is not None and after is not None:
         message = "name a place to go back from, or one to go on from, not both"
@@ -56,7 +56,7 @@ async def show_changes(call: Call) -> Response:
             call.record_usage("audit", int(first.entry is not None))
             return StreamingResponse(_events(following, first), media_type=EVENTS, headers={"x-accel-buffering": "no"})
         if after is not None:
-            return answer(await _since(call, changes, wanted, after, limit))
+            return answer(await _read_since(call, changes, wanted, after, limit))
         page = await changes.page(wanted, before, limit)
     except NotAsked as error:
         raise Problem(Reason.INVALID, str(error)) from None
@@ -64,7 +64,7 @@ async def show_changes(call: Call) -> Response:
     return answer({"entries": page.entries, "next": page.before, "latest": page.after})
 
 
-async def _since(call: Call, changes: Changes, wanted: ChangeFilter, after: str, limit: int) -> Json:
+async def _read_since(call: Call, changes: Changes, wanted: ChangeFilter, after: str, limit: int) -> Json:
     """Return the changes after a cursor, oldest first. `latest` is the cursor for the next request."""
     entries: list[Json] = []
     async with aclosing(changes.follow(wanted, after, live=False)) as following:
@@ -102,7 +102,7 @@ async def _events(following: AsyncGenerator[ToldChange, None], told: ToldChange)
 
 
 def _kinds(asked: dict[str, list[str]]) -> frozenset[str]:
-    named = parsing.last(asked, "what")
+    named = parsing.get_last_value(asked, "what")
     kinds = frozenset(named.split(",")) if named else frozenset()
     if strange := kinds - KINDS:
         message = f"there is no kind {min(strange)[:100]!r}; there are {', '.join(sorted(KINDS))}"
@@ -111,7 +111,7 @@ def _kinds(asked: dict[str, list[str]]) -> frozenset[str]:
 
 
 def _text(asked: dict[str, list[str]]) -> str:
-    text = (parsing.last(asked, "find") or "").strip()
+    text = (parsing.get_last_value(asked, "find") or "").strip()
     if len(text) > _LONGEST:
         message = f"must have {_LONGEST} characters at the most"
         raise invalid(message, "query", "find")

@@ -55,7 +55,7 @@ async def show_erasures(call: Call) -> Response:
     """List the data that waits for erasure, and the erasures of people."""
     asked = parsing.query(call.request)
     limit = parsing.parse_int(asked, "limit", least=1, most=MOST) or LIMIT
-    before = parsing.last(asked, "before")
+    before = parsing.get_last_value(asked, "before")
     oversight, tenant = _oversight(call), call.principal.tenant
     try:
         page = await oversight.erasures(tenant, before, limit)

@@ -31,7 +31,14 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
-from mnemolog.runtime.console.newest_first import AtOffset, below, cursor, newest_first, places_of, read_view_offsets
+from mnemolog.runtime.console.newest_first import (
+    AtOffset,
+    cursor,
+    find_page_start,
+    newest_first,
+    places_of,
+    read_view_offsets,
+)
 
 _STRETCH = 256
 _VERSIONS = 200
@@ -77,7 +84,7 @@ class LogChanges:
     async def page(self, wanted: ChangeFilter, before: str | None, limit: int) -> ChangesPage:
         """Return a page of changes, newest first."""
         ends = await read_view_offsets(self._store, self._partitions)
-        places = below(ends, before)
+        places = find_page_start(ends, before)
         async with self._opened() as log:
             found, left = await newest_first(
                 log, self._store, wanted.tenant, places, limit, lambda at, some: self._readable(at, some, wanted)

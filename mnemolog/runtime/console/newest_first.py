@@ -57,7 +57,7 @@ async def read_view_offsets(store: Store, partitions: int) -> list[int]:
     return [0 if one is None else one.offset for one in found]
 
 
-def below(ends: Sequence[int], before: str | None) -> list[int]:
+def find_page_start(ends: Sequence[int], before: str | None) -> list[int]:
     """Return where a page begins: at the cursor if there is one, but never after `ends`."""
     asked = ends if before is None else places_of(before, len(ends))
     return [min(pair) for pair in zip(asked, ends, strict=True)]

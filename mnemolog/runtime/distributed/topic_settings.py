@@ -96,11 +96,11 @@ def _find_differing(settings: Mapping[str, str], there: ExistingTopic) -> Sequen
     return [
         (name, there.settings.get(name, "not known"))
         for name, value in settings.items()
-        if not _same(name, there.settings.get(name, ""), value)
+        if not _is_as_declared(name, there.settings.get(name, ""), value)
     ]
 
 
-def _same(name: str, one: str, declared: str) -> bool:
+def _is_as_declared(name: str, one: str, declared: str) -> bool:
     """Return whether a setting is as declared, or safer. Kafka may write numbers and lists differently."""
     try:
         if name in _SHORTEST and _SHORTEST[name] <= float(one) <= float(declared):

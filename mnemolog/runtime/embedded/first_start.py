@@ -21,7 +21,7 @@ from pathlib import Path
 from mnemolog.domain.aggregates.access import CreateToken, NewToken, NewTokenTarget
 from mnemolog.domain.ports.queries import Commands, Filter
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.domain.values.streams import single
+from mnemolog.domain.values.streams import name_singleton
 from mnemolog.files import FileLock
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.data_folder import Folder
@@ -43,7 +43,7 @@ _PROGRAM = (
 
 def needs_first_token(settings: Settings, folder: Folder) -> bool:
     """Return whether to create a first token: the log is empty, and there is no other way to log in."""
-    if not _possible(settings):
+    if not _allows_first_token(settings):
         return False
     log = folder.log()
 
@@ -56,17 +56,17 @@ def needs_first_token(settings: Settings, folder: Folder) -> bool:
     return asyncio.run(empty())
 
 
-def _possible(settings: Settings) -> bool:
+def _allows_first_token(settings: Settings) -> bool:
     return settings.first_token and not settings.no_auth and not settings.oidc_issuer
 
 
 async def lacks_credentials(settings: Settings, queries: StoreQueries, folder: Folder, tenant: str = LOCAL) -> bool:
     """Return whether programs have written to the folder without a server, and no credential ever opened it."""
-    if not _possible(settings) or await queries.all_tokens() or await queries.all_clients():
+    if not _allows_first_token(settings) or await queries.all_tokens() or await queries.all_clients():
         return False
     log = folder.log()
     try:
-        if await log.stream(single(tenant, "access")):  # there was one, and somebody revoked it
+        if await log.stream(name_singleton(tenant, "access")):  # there was one, and somebody revoked it
             return False
     finally:
         await log.close()
@@ -82,7 +82,7 @@ def first_token(commands: Commands, tenant: str = DEFAULT) -> str:
     return secret
 
 
-def welcome(commands: Commands, url: str, tenant: str = DEFAULT) -> None:
+def print_first_token(commands: Commands, url: str, tenant: str = DEFAULT) -> None:
     """Create the first token and print it, with a command to paste. If that fails, say how to create one."""
     try:
         token = first_token(commands, tenant)

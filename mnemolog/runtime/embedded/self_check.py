@@ -80,13 +80,13 @@ class SelfCheck:
 
     async def run(self) -> None:
         """Check again and again until stopped. If the file cannot be read, try again later."""
-        await until_stopped(self._forever(), self._stopping)
+        await until_stopped(self._run_forever(), self._stopping)
 
     async def stop(self) -> None:
         """Make `run` return soon."""
         self._stopping.set()
 
-    async def _forever(self) -> None:
+    async def _run_forever(self) -> None:
         database = self._connect()
         try:
             checked, at = -1, 0.0

@@ -10,7 +10,7 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.console.links import print_link
 from mnemolog.runtime.data_folder import Folder, check_clock
-from mnemolog.runtime.embedded.first_start import found_at, lacks_credentials, needs_first_token, welcome
+from mnemolog.runtime.embedded.first_start import found_at, lacks_credentials, needs_first_token, print_first_token
 from mnemolog.runtime.embedded.parts import Parts
 from mnemolog.runtime.embedded.tenants import DEFAULT, choose_tenant
 from mnemolog.runtime.http_server import announce, bind_socket, for_pages, http_server, told_when_ready
@@ -57,7 +57,7 @@ def _print_access(settings: Settings, folder: Folder, parts: Parts, url: str, *,
     queries, tenant = StoreQueries(parts.core.store), choose_tenant(folder, DEFAULT)
     needs_token = first or asyncio.run(lacks_credentials(settings, queries, folder, tenant))
     if needs_token:
-        welcome(parts.core, url, tenant)
+        print_first_token(parts.core, url, tenant)
     # Others may read a log, so it gets a link only together with the first token.
     if settings.console == "on" and not settings.no_auth and (needs_token or sys.stdout.isatty()):
         print_link(folder.path, url, queries, tenant)

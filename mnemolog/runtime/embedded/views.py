@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from mnemolog.domain.ports.audit import OnProgress, silent
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore, has_other_version
@@ -32,7 +32,7 @@ async def open_views(folder: Folder) -> SqliteStore:
         lock.release()
 
 
-async def fill_views(folder: Folder, store: SqliteStore, on_progress: OnProgress = silent) -> int:
+async def fill_views(folder: Folder, store: SqliteStore, on_progress: OnProgress = ignore_progress) -> int:
     """Project all facts into the views; return the end of the log. The caller must hold the sequencing lock."""
     log = folder.log()
     try:

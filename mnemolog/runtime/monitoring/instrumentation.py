@@ -23,7 +23,7 @@ from mnemolog.domain.ports.search import (
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.records import CommandRecord, FactRecord, Transaction
 from mnemolog.domain.values.times import from_text
-from mnemolog.runtime.monitoring.logs import within
+from mnemolog.runtime.monitoring.logs import bind_trace_id
 from mnemolog.runtime.monitoring.metrics import Metrics, list_decisions, result_of
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.monitoring.tracing import Off, Open, Tracing
@@ -102,7 +102,7 @@ class MeasuredRequest:
         self._begun = time.perf_counter()
         self.trace = span.trace if span else ""
         trace = (self.trace or brought)[3:35]
-        self._logging: AbstractContextManager[None] = within(trace=trace) if trace else nullcontext()
+        self._logging: AbstractContextManager[None] = bind_trace_id(trace=trace) if trace else nullcontext()
         self._logging.__enter__()
 
     def record_response(self, method: str, route: str, status: int, command: str) -> None:

@@ -84,7 +84,7 @@ def _not_printed(record: logging.LogRecord) -> bool:
 
 
 @contextmanager
-def within(*, trace: str) -> Iterator[None]:
+def bind_trace_id(*, trace: str) -> Iterator[None]:
     """Add the trace's id to lines that are logged within the `with` block."""
     before = _trace.get()
     _trace.set(trace)

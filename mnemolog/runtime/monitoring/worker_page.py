@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from aiohttp import web
 
-from mnemolog.gateway.health import opens
+from mnemolog.gateway.health import has_metrics_token
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.monitoring.partitions import MEDIA_TYPE, MonitoredRole, page
 from mnemolog.runtime.settings.settings import Settings
@@ -71,7 +71,7 @@ class Health:
 
     async def _metrics(self, request: web.Request) -> web.Response:
         """Return the metrics in Prometheus' text format, if the request has the token for them."""
-        if not opens(self._token, request.headers.get("Authorization", "")):
+        if not has_metrics_token(self._token, request.headers.get("Authorization", "")):
             message = "send 'Authorization: Bearer …' with the token that MNEMOLOG_METRICS_TOKEN names\n"
             return web.Response(text=message, status=401, headers={"WWW-Authenticate": "Bearer"})
         shown = await page(self._figures, self._roles)

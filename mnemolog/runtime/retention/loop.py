@@ -67,13 +67,13 @@ class RetentionLoop:
 
     async def run(self) -> None:
         """Work until stopped. Commands that were not sent then are sent later."""
-        await until_stopped(self._forever(), self._stopping)
+        await until_stopped(self._run_forever(), self._stopping)
 
     async def stop(self) -> None:
         """Make `run` return soon."""
         self._stopping.set()
 
-    async def _forever(self) -> None:
+    async def _run_forever(self) -> None:
         while True:
             try:
                 await self._look()

@@ -57,7 +57,7 @@ _LEAST = {
 def complaints(settings: Settings) -> Iterator[str]:
     """Yield a sentence for each mistake."""
     yield from _values(settings)
-    yield from _together(settings)
+    yield from _check_combinations(settings)
     yield from _issuer(settings)
     yield from _extraction(settings)
     yield from _connections(settings)
@@ -136,7 +136,7 @@ def authority(settings: Settings) -> SigningKey | None:
     return key
 
 
-def _together(settings: Settings) -> Iterator[str]:
+def _check_combinations(settings: Settings) -> Iterator[str]:
     """Check for settings that contradict each other."""
     servers = [server.strip() for server in settings.kafka.split(",")]
     if (settings.runtime == "kafka" and not settings.kafka) or not all(map(_SERVER.fullmatch, servers)):

@@ -68,7 +68,7 @@ def _from_file(file: Path | None) -> list[tuple[str, str, Any]]:
         text = text_of(file.read_bytes())
         found = tomllib.loads(text)
     except (OSError, Malformed, tomllib.TOMLDecodeError) as error:
-        said = error.strerror if isinstance(error, OSError) else f"{error}{_likely(text, str(error))}"
+        said = error.strerror if isinstance(error, OSError) else f"{error}{_guess_mistake(text, str(error))}"
         message = f"the configuration file {file} cannot be read: {said}"
         raise BadConfiguration(message) from None
     own = found.pop("mnemolog", {})  # settings may also be in a table of this name
@@ -78,7 +78,7 @@ def _from_file(file: Path | None) -> list[tuple[str, str, Any]]:
     return [(f"{name} in {file}", _plain(name), value) for name, value in [*found.items(), *own.items()]]
 
 
-def _likely(text: str, error: str) -> str:
+def _guess_mistake(text: str, error: str) -> str:
     """Return the usual mistake in such a line of TOML, without quoting it, because it may contain a secret."""
     place = re.search(r"at line (\d+)", error)
     if place is None:

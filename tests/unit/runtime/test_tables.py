@@ -37,4 +37,4 @@ def test_a_line_is_as_wide_as_the_terminal_and_obeys_nobody(capsys: pytest.Captu
     (shown,) = capsys.readouterr().out.splitlines()
     assert len(shown) == 60
     assert shown.startswith("[red]1  \N{REPLACEMENT CHARACTER}[31m\N{REPLACEMENT CHARACTER}xxx")
-    assert tables.harmless("\U0001f469\u200d\U0001f4bb ü") == "\U0001f469\u200d\U0001f4bb ü"
+    assert tables.strip_controls("\U0001f469\u200d\U0001f4bb ü") == "\U0001f469\u200d\U0001f4bb ü"

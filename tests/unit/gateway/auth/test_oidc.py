@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway.auth.oidc import actor, claim
-from mnemolog.runtime.oidc_keys import IssuerKeys, issuer, usable
+from mnemolog.runtime.oidc_keys import IssuerKeys, issuer, select_usable_keys
 from mnemolog.runtime.settings.settings import Settings
 from tests.issuers import AUDIENCE, Issuer, issuing
 from tests.unit.gateway.fakes import NOW, Server
@@ -307,7 +307,7 @@ def test_a_private_key_in_the_set_is_taken_as_its_public_half() -> None:
     """What an issuer should never show is not kept."""
     key = rsa.generate_private_key(65_537, 2_048)
     shown = {**json.loads(jwt.algorithms.RSAAlgorithm.to_jwk(key)), "kid": "k"}
-    assert not hasattr(usable({"keys": [shown]})["k"].key, "sign")
+    assert not hasattr(select_usable_keys({"keys": [shown]})["k"].key, "sign")
 
 
 def test_without_a_key_nobody_can_be_told() -> None:

@@ -16,7 +16,7 @@ from mnemolog.audit.log_reader import Facts
 from mnemolog.audit.service import LogAudits
 from mnemolog.domain.ports.audit import AuditQuestion
 from mnemolog.domain.ports.storage import Scope
-from mnemolog.domain.values.streams import single
+from mnemolog.domain.values.streams import name_singleton
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.projector import project
@@ -129,7 +129,7 @@ def test_guarantee_8_an_auditor_sees_his_own_tenant_only(line: Any) -> None:
     """Whatever is named: another tenant's stream, id, owner, command or credentials give nothing at all."""
     server = served(line, tenant="bolt")
     assert [row["content"] for row in got(server, "state", asOf="2100-01-01")["rows"]] == ["of bolt"]
-    names = [line.memory, line.gone, f"acme/memory/{line.memory}", single("acme", "access")]
+    names = [line.memory, line.gone, f"acme/memory/{line.memory}", name_singleton("acme", "access")]
     for name in names:
         assert got(server, "history", stream=name)["entries"] == []
         assert got(server, "state", stream=name, asOf="2100-01-01") == {"rows": [], "erased": []}

@@ -14,10 +14,10 @@ from mnemolog.projections.edge_index.dump import EdgeDump
 from mnemolog.projections.edge_index.folder import SHARD, Identity, identity_in, lock_folder
 from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.edge_index.migration import (
-    beside,
     drop_forgotten,
     hand_over,
     left_beside,
+    locate_other_index,
     mark_ready,
     take_over,
 )
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.unit
 
 def made(folder: Path, model: str) -> Path:
     """Make an index of a model in its place beside the one that counts."""
-    place = beside(folder, Identity(model, 2))
+    place = locate_other_index(folder, Identity(model, 2))
     asyncio.run(EdgeVectors.open(place, model=model, dimension=2).close())
     return place
 

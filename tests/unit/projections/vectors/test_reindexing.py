@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from mnemolog.domain.ports.audit import silent
+from mnemolog.domain.ports.audit import ignore_progress
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.projections.vectors.reindexing import Index, Reindexer
@@ -22,7 +22,7 @@ def test_what_is_written_meanwhile_is_not_held_against_a_new_index() -> None:
     changing, going, edited, _ = [plant.say(add_memory(text)) for text in ("tea", "rain", "a draft", "dark mode")]
     plant.say(update_memory(edited, content="the last word"))
     plant.project()
-    work = Reindexer(plant.log, plant.store, 1, silent, 0)
+    work = Reindexer(plant.log, plant.store, 1, ignore_progress, 0)
     new = Index(MemoryVectors(embedder.dimension), embedder)
     asyncio.run(work.fill(new))
     plant.say(update_memory(changing, content="coffee"), delete_memory(going))
@@ -37,7 +37,7 @@ def test_a_text_that_many_memories_have_is_found() -> None:
     plant, embedder = Pipeline(), HashingEmbedder()
     plant.say(*[add_memory("likes tea")] * 30)
     plant.project()
-    work = Reindexer(plant.log, plant.store, 1, silent, 0)
+    work = Reindexer(plant.log, plant.store, 1, ignore_progress, 0)
     new = Index(MemoryVectors(embedder.dimension), embedder)
     asyncio.run(work.fill(new))
     compared = asyncio.run(work.compare(new, None))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mnemolog.projections.words.scoring import Texts, best
+from mnemolog.projections.words.scoring import Texts, select_best
 from mnemolog.projections.words.terms import terms
 
 pytestmark = pytest.mark.unit
@@ -58,10 +58,10 @@ def test_texts_that_follow_others_are_scored_as_if_all_had_come_at_once() -> Non
 def test_rare_words_count_more_and_the_best_come_first() -> None:
     """Among texts of equal length, whoever has the word that few have is first; who has none is not there."""
     texts = ["my red car", "my red hat", "my old dog", "an odd cat"]
-    assert best(kept(texts).scores("my hat"), 9) == [1, 0, 2]
-    assert best(kept(texts).scores("my hat"), 1) == [1]
-    assert best(kept([]).scores("my hat"), 9) == []
-    assert best(kept([""]).scores("my hat"), 9) == []
+    assert select_best(kept(texts).scores("my hat"), 9) == [1, 0, 2]
+    assert select_best(kept(texts).scores("my hat"), 1) == [1]
+    assert select_best(kept([]).scores("my hat"), 9) == []
+    assert select_best(kept([""]).scores("my hat"), 9) == []
 
 
 @pytest.mark.parametrize(

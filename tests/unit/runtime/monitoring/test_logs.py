@@ -12,7 +12,7 @@ import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime.monitoring import logs
-from mnemolog.runtime.monitoring.logs import JsonFormatter, Text, configure, within
+from mnemolog.runtime.monitoring.logs import JsonFormatter, Text, bind_trace_id, configure
 
 pytestmark = pytest.mark.unit
 SECRET = "a caller's own words"
@@ -92,7 +92,7 @@ def test_a_warning_that_repeats_does_not_fill_the_disk(
 
 def test_a_line_is_one_object_with_its_ids() -> None:
     """Time, level, logger, message, the trace of the request that it was logged in, and what ids it was given."""
-    with within(trace="0af7651916cd43dd8448eb211c80319c"):
+    with bind_trace_id(trace="0af7651916cd43dd8448eb211c80319c"):
         line = json.loads(logged(JsonFormatter(), ids={"command": "c-1", "ms": 1.5}))
     assert line.pop("time").endswith("+00:00")
     assert line == {

@@ -10,7 +10,7 @@ import pytest
 
 from mnemolog.projections.edge_index.folder import Identity
 from mnemolog.projections.edge_index.index import EdgeVectors
-from mnemolog.projections.edge_index.migration import beside, mark_ready
+from mnemolog.projections.edge_index.migration import locate_other_index, mark_ready
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, as_indexed
 from mnemolog.projections.embedding.onnx_model import MANIFEST
 from mnemolog.projections.embedding.prepared_models import folder_for
@@ -73,7 +73,7 @@ def test_a_migration_to_the_new_commit_is_taken_over(data: Path, models: Path, e
     prepared(models, exported_models, OLD, OLD)
     folder = Folder(data).vectors
     index(folder, OLD)
-    waiting = beside(folder, Identity(NEW, DIMENSION))
+    waiting = locate_other_index(folder, Identity(NEW, DIMENSION))
     index(waiting, NEW)
     assert loaded(data, models) == OLD, "it is not ready"
     mark_ready(waiting)

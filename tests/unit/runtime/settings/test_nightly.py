@@ -14,7 +14,7 @@ import pytest
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import DAY, SECOND, from_text, to_text
 from mnemolog.projections.edge_index.folder import Identity
-from mnemolog.projections.edge_index.migration import beside, drop_forgotten
+from mnemolog.projections.edge_index.migration import drop_forgotten, locate_other_index
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.monitoring.metrics import Metrics
@@ -188,7 +188,7 @@ def test_runs_are_counted(tmp_path: Path) -> None:
 def test_guarantee_7_a_vector_index_that_nobody_took_over_goes_at_night(tmp_path: Path) -> None:
     """Nobody follows erasures in what a migration has made, so a server does not keep it for ever."""
     folder = Folder(tmp_path)
-    left = beside(folder.vectors, Identity("other@1", 2))
+    left = locate_other_index(folder.vectors, Identity("other@1", 2))
     left.mkdir()
     os.utime(left, (0, 0))
     LastRunFile(tmp_path / "last-sweep").write(NOON - 2 * DAY)
