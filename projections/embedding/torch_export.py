@@ -142,7 +142,7 @@ def _trace(loaded: Any, inputs: Sequence[str], file: Path, *, dynamo: bool) -> N
 
         def forward(self, *values: Any) -> Any:
             """Return the normalised vectors."""
-            found = self.load_streams(dict(zip(inputs, values, strict=True)))["sentence_embedding"]
+            found = self.loaded(dict(zip(inputs, values, strict=True)))["sentence_embedding"]
             if self.loaded.truncate_dim is not None:
                 found = found[..., : self.loaded.truncate_dim]
             return torch.nn.functional.normalize(found, p=2, dim=1)
