@@ -111,6 +111,7 @@ def test_a_framework_keeps_its_memories_here(framework: str, installed: Callable
     pip(python, "install", "pytest", "pytest-timeout")
     tests = ROOT / "tests" / "unit" / "integrations" / f"test_{framework.replace('-', '_')}.py"
     options = f"-q --noconftest -p no:cacheprovider --rootdir {ROOT} -c {ROOT / 'pyproject.toml'}"
+    options += " -o addopts=--import-mode=importlib"  # without development's plugins
     found = said(f"{python} -m pytest {options} {tests}", tmp_path)
     assert re.search(r"^\d+ passed in", found, re.MULTILINE), found
 

@@ -25,7 +25,7 @@ class Cost(NamedTuple):
 
 
 def list_all_reads(ids, erasures):
-    paths = [f"erasures/{erasure}{part}" for erasure in erasures for part in ("", "/receipt")]
+    paths = [f"erasures/{erasures[0]}", *(f"erasures/{erasure}/receipt" for erasure in erasures)]
     paths += ["overview", "principals", "usage?limit=1"]
     return [
         *list_reads(**ids),
