@@ -139,12 +139,7 @@ class _Owner:
         if self._turn.locked():  # a search is reading them; dropping its work would make the next one as slow
             return True
         async with self._turn:
-            if await self._is_current():
-                return True
-            more = await self._store.count(self._partition, self._index) - self._state.many
-            fresh = await self._read_changes(more) if self._state != _UNREAD and more >= 0 else None
-            known = self._memories.places
-            return fresh is not None and sum(row["id"] not in known for _, _, row in fresh) == more
+            return await self._is_current() or await self._read_changes() is not None
 
     async def _is_current(self) -> bool:
         """Return whether nothing has changed since the texts were read."""
@@ -161,12 +156,11 @@ class _Owner:
 
     async def _read(self) -> None:
         """Read what has changed. If a memory was removed, if it is too much, or if most are replaced, read all."""
-        more = await self._store.count(self._partition, self._index) - self._state.many
         memories = self._memories
         worn = len(memories.names) > 2 * len(memories.places) + _FEW
-        fresh = None if self._state == _UNREAD or more < 0 or worn else await self._read_changes(more)
+        fresh = None if worn else await self._read_changes()
         self._state = _UNREAD  # if this search is cancelled, the next one reads all
-        if fresh is None or sum(row["id"] not in memories.places for _, _, row in fresh) != more:
+        if fresh is None:
             memories = self._memories = _Memories()
             fresh = await self._store.page(self._partition, self._index)
         known = {at: row for _, _, row in fresh if (at := memories.places.get(row["id"])) is not None}
@@ -179,14 +173,18 @@ class _Owner:
         memories.register(known, same, added)
         self._state = _State(fresh[-1][0] if fresh else -1, len(memories.places))
 
-    async def _read_changes(self, more: int) -> Sequence[Entry] | None:
-        """Return what has changed since the last read, oldest first; None if it is too much."""
+    async def _read_changes(self) -> Sequence[Entry] | None:
+        """Return what has changed since the last read, oldest first; None if it is too much, or after a removal."""
+        more = await self._store.count(self._partition, self._index) - self._state.many
+        if self._state == _UNREAD or more < 0:
+            return None
         most = 2 * more + _FIRST
         while most <= _FEW:
             rows = await self._store.page(self._partition, self._index, limit=most, newest_first=True)
             fresh = [entry for entry in rows if entry[0] > self._state.newest]
             if len(fresh) < most:
-                return fresh[::-1]
+                added = sum(row["id"] not in self._memories.places for _, _, row in fresh)
+                return fresh[::-1] if added == more else None
             most *= 4
         return None
 

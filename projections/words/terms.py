@@ -38,7 +38,7 @@ _UNSPACED_RANGES = (
     (0x4E00, 0x9FFF),  # Chinese characters
     (0xAC00, 0xD7AF),  # Korean
 )
-_ASCII, _PLANE = 1 << 7, 1 << 16
+_PLANE = 1 << 16
 _OPTIONAL = re.compile(
     "[\u0300-\u036f"  # accents
     "\u0591-\u05bd\u05bf\u05c1\u05c2\u05c4\u05c5\u05c7"  # Hebrew vowels and cantillation
@@ -66,14 +66,14 @@ def terms(texts: Sequence[str], *, asked: bool = False) -> Codes:
     joined = "\0".join(["", *plains, ""])
     characters = np.frombuffer(joined.encode("utf-32-le"), np.uint32)
     places = np.repeat(np.arange(len(plains) + 1, dtype=np.uint64), [1, *(len(text) + 1 for text in plains)])
-    kinds = _kinds(_ASCII if joined.isascii() else _PLANE)[np.minimum(characters, _PLANE)]
+    kinds = _kinds()[np.minimum(characters, _PLANE)]
     many = characters.astype(np.uint64)
     words, symbols = kinds == _WORD, np.flatnonzero(kinds == _SYMBOL)
     found = [
         _hash_words(many, words),
         _hash_four_grams(many, words),
         *_hash_compounds(many, kinds),
-        *(() if joined.isascii() else _hash_pairs(many, kinds == _UNSPACED, asked=asked)),
+        *_hash_pairs(many, kinds == _UNSPACED, asked=asked),
         (many[symbols] * _POWERS[24], symbols),
     ]
     codes = np.concatenate([code for code, _ in found])
@@ -92,10 +92,10 @@ def plain(text: str) -> str:
 
 
 @cache
-def _kinds(below: int) -> NDArray[np.uint8]:
-    """Return the kinds of the first characters. Those beyond the first plane (rare Chinese, emoji) are symbols."""
+def _kinds() -> NDArray[np.uint8]:
+    """Return the kind of each character. Those beyond the first plane (rare Chinese, emoji) are symbols."""
     kinds = np.zeros(_PLANE + 1, np.uint8)
-    for code in range(below):
+    for code in range(_PLANE):
         character = chr(code)
         if character.isalnum() or unicodedata.category(character)[0] == "M":
             kinds[code] = _WORD

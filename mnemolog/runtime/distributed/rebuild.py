@@ -60,7 +60,7 @@ async def _side_by_side(settings: Settings, rebuild: str, jobs: int, told: OnPro
 
 
 def fill_in_process(settings: Settings, rebuild: str, version: str, partition: int, told: OnProgress) -> None:
-    """Fill one partition of a version. Runs in its own process, which may outlive the main one."""
+    """Fill one partition of a version, in a process of a pool. It holds the lock, too: its parent may be killed."""
 
     async def fill_it() -> None:
         log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)
