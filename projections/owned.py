@@ -3,7 +3,7 @@
 1. With agent and invoker there is one index, in one partition. For a key or a conversation's name, the names of the
    indexes tell which owners have it. Other conditions are checked row by row.
 2. Times never fall within a slot, so what an erasure hides comes first in its owner's indexes, and is skipped unread.
-   In the index of a tenant or an agent it is read and left out, until the page is full.
+   In the index of a tenant or an agent it is left out until the page is full; a folder does that unread, too.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ from mnemolog.projections.views.erasures import erased_owners
 
 _OWNERS = 32
 """If more owners in a partition use a key or a name, it is so common that a wider index finds it sooner."""
+_UNWANTED = 8
+"""Erased owners that a store is asked to leave out; each costs a lookup for every entry."""
 _STEP = 500
 _ATTEMPTS = 3
 _T = TypeVar("_T")
@@ -129,11 +131,19 @@ class OwnedRows:
             begun = (await self.hidden_until(source), "")
             after = max(begun, after or begun)
         found, size = list[IndexEntry](), min(limit or _STEP, _STEP)
+        partition, name, matches, _ = source
+        unwanted: dict[str, int] = {}
         while limit is None or len(found) < limit:
-            page = await merge_pages(self.store, [source], limit=size, after=after)
+            page = await self.store.page(
+                partition, name, limit=size, matches=matches, after=after, unwanted=list(unwanted.items())
+            )
             found += [entry for entry in page if is_visible(entry[2], self.hidden)]
             if len(page) < size:
                 break
+            last = page[-1][2]
+            own = keys.by_owner(self.what, self.tenant, last["agent"], last["invoker"])
+            if not is_visible(last, self.hidden) and own not in unwanted and len(unwanted) < _UNWANTED:
+                unwanted[own] = await self.hidden_until(Source(partition, own))
             after, size = page[-1][:2], min(4 * size, _STEP)
         return found
 

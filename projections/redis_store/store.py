@@ -160,7 +160,7 @@ class RedisStore:
         _, found = await self._read(partition, ask)
         return [None if row is None else unpack_fields(row, key) for key, row in zip(keys, found, strict=True)]
 
-    async def page(
+    async def page(  # noqa: PLR0913 -- options, by name
         self,
         partition: int,
         index: str,
@@ -170,8 +170,10 @@ class RedisStore:
         newest_first: bool = False,
         matches: Sequence[Match] = (),
         after: tuple[int, str] | None = None,
+        unwanted: Sequence[tuple[str, int]] = (),
     ) -> Sequence[tuple[int, str, Row]]:
         """Return (score, key, row) for the rows of an index, ordered by score, then key."""
+        del unwanted  # a script would have to visit each of them all the same
         cut = 0 if matches or after else skip
         end = None if limit is None else skip + limit - cut
         found: list[tuple[int, str, Row]] = []

@@ -48,6 +48,8 @@ WHERE {_OF_INDEX} AND score {{on}} (SELECT score FROM first) ORDER BY score {{or
 OFFSET ?3 - (SELECT count(*) FROM view_places WHERE {_OF_INDEX} AND score {{before}} (SELECT score FROM first))
 """  # noqa: S608 -- ours
 """Skips by the places alone; of the skipped rows it reads only those that tie with the first wanted one."""
+_NOT_IN = """ AND NOT (p.score < ? AND EXISTS (SELECT 1 FROM view_places
+WHERE "index" = (SELECT id FROM view_indexes WHERE name = ?) AND score = p.score AND "row" = p.row))"""
 _DISTRUSTED = "distrusted"
 _MAX = (1 << 63) - 1
 _FEW = 32
@@ -159,7 +161,7 @@ class SqliteStore:
 
         return await self._answer(read, at_once=len(keys) <= _FEW)
 
-    async def page(
+    async def page(  # noqa: PLR0913 -- options, by name
         self,
         partition: int,
         index: str,
@@ -169,11 +171,12 @@ class SqliteStore:
         newest_first: bool = False,
         matches: Sequence[Match] = (),
         after: tuple[int, str] | None = None,
+        unwanted: Sequence[tuple[str, int]] = (),
     ) -> Sequence[tuple[int, str, Row]]:
         """Return (score, key, row) for the rows of an index, ordered by score, then key."""
         del partition
-        asked = (index, skip, limit, newest_first, tuple(matches), after)
-        pages = self._fresh.pages(index) if self._fresh else None
+        asked = (index, skip, limit, newest_first, tuple(matches), after, tuple(unwanted))
+        pages = self._fresh.pages(index) if self._fresh and not unwanted else None
         if pages is None:
             return await self._page(*asked)
         if (known := pages.get(asked)) is not None:
@@ -191,6 +194,7 @@ class SqliteStore:
         newest_first: bool,  # noqa: FBT001
         matches: Sequence[Match],
         after: tuple[int, str] | None,
+        unwanted: Sequence[tuple[str, int]],
     ) -> Sequence[tuple[int, str, Row]]:
         order = "DESC" if newest_first else "ASC"
         where, traces = _build_where(matches)
@@ -198,6 +202,8 @@ class SqliteStore:
             sign = "<" if newest_first else ">"
             where = f" AND p.score {sign}= ? AND (p.score, r.key) {sign} (?, ?){where}"
         behind = () if after is None else (after[0], *after)
+        where += _NOT_IN * len(unwanted)
+        others = [value for other, below in unwanted for value in (below, other)]
         skip, end = min(skip, _MAX), None if limit is None else skip + limit
         sql = (
             "SELECT p.score, r.key, r.fields, r.checksum FROM view_places p CROSS JOIN view_rows r ON r.id = p.row"  # noqa: S608
@@ -206,7 +212,7 @@ class SqliteStore:
         )
 
         def entries(limit: int, skip: int, database: sqlite3.Connection) -> Iterator[tuple[int, str, Row]]:
-            rows = database.execute(sql, (index, *behind, *traces, limit, skip))
+            rows = database.execute(sql, (index, *behind, *traces, *others, limit, skip))
             return ((score, key, parse_checked_row(key, text, said)) for score, key, text, said in rows)
 
         def read(limit: int, skip: int, database: sqlite3.Connection) -> Sequence[tuple[int, str, Row]]:
@@ -224,7 +230,7 @@ class SqliteStore:
             fitting = (entry for entry in entries(_MAX, 0, database) if fits(entry[2], matches))
             return list(islice(fitting, skip, end))
 
-        if matches:
+        if matches or unwanted:
             return await self._answer(sift, at_once=False)
         if limit is None and not skip and len(all_of_it := self._read(partial(read, _FEW + 1, 0))) <= _FEW:
             return all_of_it

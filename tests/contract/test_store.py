@@ -633,6 +633,19 @@ async def test_a_deep_page_may_begin_among_ties(store):
 
 
 @story
+async def test_only_unwanted_entries_are_left_out(store):
+    names = [f"k{n}" for n in range(8)]
+    await write(store, *(op for n, key in enumerate(names) for op in (Put(key, {"n": key}), Rank(key, "f", "i", n))))
+    await write(store, *(Rank(f"k{n}", "g", "odd" if n % 2 else "even", n) for n in range(8) if n != 3))
+    unwanted = [("odd", 7), ("even", 2), ("unknown", 9)]
+    left = await keys(store, "i", unwanted=unwanted)
+    assert left == ["k2", "k3", "k4", "k6", "k7"] or (left == names and not isinstance(store, SqliteStore))
+    assert await keys(store, "i", unwanted=unwanted, skip=1, limit=2) == left[1:3]
+    assert await keys(store, "i", unwanted=unwanted, after=(2, "k2"), matches=[Match("n", "k7")]) == ["k7"]
+    assert await keys(store, "i") == names
+
+
+@story
 async def test_ties_are_ordered_by_id(store):
     ids = [f"t/memory/{n:02x}0a0aff-0000-8000-8000-0000000000ff" for n in (0, 9, 10, 127, 128, 255)]
     index = '["memories","t"]'

@@ -71,6 +71,7 @@ class MemoryStore:
         newest_first: bool = False,
         matches: Sequence[Match] = (),
         after: tuple[int, str] | None = None,
+        unwanted: Sequence[tuple[str, int]] = (),
     ) -> Sequence[tuple[int, str, Row]]:
         """Return (score, key, row) for the rows of an index, ordered by score, then key."""
         rows = self.all_rows.get(partition, {})
@@ -78,7 +79,8 @@ class MemoryStore:
         found = sorted(((s, key) for (key, _), (name, s) in places if name == index), reverse=newest_first)
         if after is not None:
             found = [place for place in found if (place < after if newest_first else place > after)]
-        page = [(s, key, rows[key]) for s, key in found if fits(rows[key], matches)]
+        left_out = {(s, key) for other, end in unwanted for (key, _), (name, s) in places if name == other and s < end}
+        page = [(s, key, rows[key]) for s, key in found if (s, key) not in left_out and fits(rows[key], matches)]
         return page[skip : None if limit is None else skip + limit]
 
     async def count(self, partition: int, index: str, matches: Sequence[Match] = ()) -> int:

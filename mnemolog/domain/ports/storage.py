@@ -115,7 +115,7 @@ class Store(Protocol):
         """Return the rows with these `keys`, in order; None for each missing one."""
         ...
 
-    async def page(
+    async def page(  # noqa: PLR0913 -- options, by name
         self,
         partition: int,
         index: str,
@@ -125,10 +125,14 @@ class Store(Protocol):
         newest_first: bool = False,
         matches: Sequence[Match] = (),
         after: tuple[int, str] | None = None,
+        unwanted: Sequence[tuple[str, int]] = (),
     ) -> Sequence[tuple[int, str, Row]]:
         """Return (score, key, row) of an index, ordered by (score, key). `skip` and `limit` apply after `matches`.
 
         With `after`, only entries after this (score, key) in the requested order; there need not be an entry with it.
+
+        `unwanted` are other indexes, each with a score: a store may leave out their entries below it, before it applies
+        `skip` and `limit`.
         """
         ...
 

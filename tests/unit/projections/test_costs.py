@@ -54,6 +54,18 @@ def test_lists_during_an_erasure_read_a_page(partitions):
     assert store.read < 120, "the hidden rows at most, never all of the others"
 
 
+def test_a_tenants_list_skips_what_an_erasure_hides_unread():
+    line = Pipeline(1)
+    for n in range(60):
+        line.now += 1_000
+        line.say(wishes.add_messages(*["hidden"] * 5), *[wishes.add_messages("of bob", invoker="bob")] * (n == 30))
+    line.say(wishes.erase_owner(), wishes.add_messages("new"))
+    store = CountingStore(line)
+    rows = asyncio.run(StoreQueries(store, 1).messages("acme", Filter(), 0, 2))
+    assert [row["content"] for row in rows] == ["of bob", "new"]
+    assert store.read < 30
+
+
 def test_a_key_is_found_without_its_agent_or_person():
     line = Pipeline(2)
     line.say(*(wishes.put_memory("common", invoker=f"u{n}") for n in range(90)))
