@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import threading
 from collections.abc import Mapping
 from typing import Annotated, Any, TypeVar, get_args
 
@@ -34,10 +36,27 @@ AnyAgent = Annotated[Identifier | None, Field(description="the agent; without it
 Text = Annotated[str, Field(min_length=1)]
 
 
-class RequestModel(BaseModel):
+_BUILDING = threading.RLock()
+if hasattr(os, "register_at_fork"):  # or a child could inherit the lock from a thread that it does not have
+    os.register_at_fork(before=_BUILDING.acquire, after_in_parent=_BUILDING.release, after_in_child=_BUILDING.release)
+
+
+class _DeferredModel(BaseModel):
+    """Built on first use, as most programs need few of them."""
+
+    model_config = ConfigDict(frozen=True, defer_build=True)
+
+    @classmethod
+    def model_rebuild(cls, **options: Any) -> bool | None:
+        """Build one at a time: pydantic's building is not thread-safe, and each open folder has its own thread."""
+        with _BUILDING:
+            return super().model_rebuild(**options)
+
+
+class RequestModel(_DeferredModel):
     """The arguments of a use case. An unknown field is refused, because a misspelt one would be ignored silently."""
 
-    model_config = ConfigDict(frozen=True, strict=True, extra="forbid", defer_build=True)
+    model_config = ConfigDict(strict=True, extra="forbid")
 
     @model_validator(mode="before")
     @classmethod
@@ -48,10 +67,8 @@ class RequestModel(BaseModel):
         return given
 
 
-class ResultModel(BaseModel):
+class ResultModel(_DeferredModel):
     """The result of a use case. A field with a default is optional in its schema."""
-
-    model_config = ConfigDict(frozen=True, defer_build=True)
 
 
 R = TypeVar("R", bound=BaseModel)
