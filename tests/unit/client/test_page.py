@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from pathlib import Path
 
 import pytest
 
+from mnemolog import Memory
 from tests.examples import run_example
 
 pytestmark = pytest.mark.unit
@@ -35,6 +37,17 @@ def test_every_program_of_the_page_runs(
         "['ann']",
         "20",
     ]
+
+
+def test_the_memory_of_a_web_application_is_opened_before_its_loop(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    [program] = re.findall(r"```python\n(.*?)```", PAGE.with_name("folders.md").read_text("utf-8"), re.DOTALL)
+    exec(program, application := {})  # noqa: S102 -- the page's own
+    asyncio.run(application["memory"].add("Ann drinks tea.", user="ann"))
+    asyncio.run(application["memory"].close())
+    with Memory(tmp_path / "memory") as memory:
+        assert [entry.text for entry in memory.list(user="ann")] == ["Ann drinks tea."]
 
 
 def test_the_example_of_an_import_runs_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

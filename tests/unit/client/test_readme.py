@@ -1,22 +1,62 @@
-"""The README's programs and its search in the shell, as typed, in an empty folder."""
+"""The README's programs and `mnemolog` commands, as typed, in an empty folder."""
 
+import asyncio
+import os
 import re
-import shlex
+import subprocess
+import sys
+from contextlib import contextmanager
 from pathlib import Path
 
+import httpx
 import pytest
+from mcp import StdioServerParameters
+from mcp.client.client import Client
+from mcp.client.stdio import stdio_client
 
-from mnemolog.cli.main import main
+from mnemolog import Memory
 
 pytestmark = pytest.mark.unit
 README = (Path(__file__).parents[3] / "README.md").read_text("utf-8")
 
 
-def test_a_new_chat_and_the_shell_recall_the_earlier_one(tmp_path, monkeypatch, capsys):
+def find_command(name):
+    return ["sh", "-c", "exec " + re.search(rf"(?m)(?:^| -- )(mnemolog {name} .*)", README)[1]]
+
+
+@contextmanager
+def start_command(name):
+    with subprocess.Popen(find_command(name), stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process.stdout
+        finally:
+            process.terminate()
+            process.communicate()
+
+
+async def search_over_mcp(query):
+    shell, *arguments = find_command("mcp")
+    async with Client(
+        stdio_client(StdioServerParameters(command=shell, args=arguments, env=dict(os.environ)))
+    ) as tools:
+        return (await tools.call_tool("search_memories", {"query": query})).structured_content["memories"]
+
+
+def test_each_way_in_finds_what_the_programs_have_stored(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setenv("MNEMOLOG_PORT", "0")  # 8080 may be taken
+    subprocess.run(find_command("models"), check=True)
     exec("\n".join(re.findall(r"```python\n(.*?)```", README, re.DOTALL)), {})  # noqa: S102 -- it is our own
-    first, _, context = capsys.readouterr().out.partition("\n")
-    assert first == "Ann prefers dark mode."
+    fact, _, context = capsys.readouterr().out.partition("\n")
+    assert fact == "Ann prefers dark mode."
     assert "My daughter is called Mia." in context
-    assert main(shlex.split(re.search(r"^mnemolog (search .*)", README, re.MULTILINE)[1])) == 0
-    assert "My daughter is called Mia." in capsys.readouterr().out
+    assert "My daughter is called Mia." in subprocess.check_output(find_command("search"), text=True)
+    with start_command("console") as console:
+        link = next(line for line in console if line.startswith("http")).strip()
+        assert httpx.get(link, follow_redirects=True, timeout=60).status_code == 200
+        assert [hit["text"] for hit in asyncio.run(search_over_mcp("dark mode"))] == [fact]
+        with start_command("serve") as server:
+            url, token = re.findall(r"=(\S+)", next(line for line in server if "MNEMOLOG_TOKEN=" in line))
+            with Memory(url, token=token) as memory:
+                assert [entry.text for entry in memory.list(user="ann")] == [fact]
