@@ -7,6 +7,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -90,9 +91,9 @@ async def show(metrics: Metrics, places: Sequence[WaitingPlace], now: Callable[[
 
 
 def _dirty_marks(folder: Path) -> list[int]:
-    """Return the time (µs) of each mark. Marks may disappear at any moment."""
+    """Return the time (µs) of each mark. Marks and folders may disappear at any moment, which `rglob` fails on."""
     found = []
-    for path in folder.rglob("soiled"):
+    for parent, _, _ in os.walk(folder):
         with suppress(FileNotFoundError):
-            found.append(path.stat().st_mtime_ns // 1_000)
+            found.append(Path(parent, "soiled").stat().st_mtime_ns // 1_000)
     return found

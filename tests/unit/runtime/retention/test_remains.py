@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -83,3 +84,19 @@ def test_the_command_tells_what_is_hidden_and_what_holds_the_erased(data: Path, 
     assert "commands: 2 commands, which contain their data" in said.out
     rows = json.loads(run("retention", "status", "--json").out)
     assert [(row["tenant"], row["kind"], row["count"]) for row in rows] == [(None, "vectors", 1)]
+
+
+def test_marks_are_counted_while_the_engine_removes_a_folder(tmp_path, monkeypatch):
+    wal, scandir = tmp_path / "qdrant" / "wal", os.scandir
+    wal.mkdir(parents=True)
+    (tmp_path / "soiled").touch()
+
+    def remove_first(path):
+        if Path(path) == wal and wal.exists():
+            wal.rmdir()
+        return scandir(path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "scandir", remove_first)
+        assert told(remains.vectors(tmp_path)).amount == 1
+    assert not wal.exists()
