@@ -21,6 +21,7 @@ from tests.secured import Secured, started
 
 JAVA_OPTIONS.append("-XX:TieredStopAtLevel=1")  # a test's broker ends before the optimising compiler pays off
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin in each of the hundreds of processes that start
+os.environ["LANGUAGE"] = "C"  # or argparse looks for translations on disk, for each of its texts
 settings.register_profile("thorough", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("quick", settings.get_profile("thorough"), max_examples=25)
 settings.load_profile("quick")

@@ -137,7 +137,8 @@ def connect(server: Server, request: pytest.FixtureRequest) -> Iterator[Connect]
 
     def make(tenant: str, user: str = "ann", **options: Any) -> RESTClientObject:
         given: dict[str, Any] = {"token": server.token(tenant, user), "endpoint": f"{server.url}/api/v2"} | options
-        if request.path.name not in _GUIDES:  # the SDK inspects the stack for one header, which takes 0.1 s a request
+        # For one header, the SDK inspects the stack and all modules: 0.1 s a request. `make demo` leaves that on.
+        if request.path.name not in _GUIDES or not request.node.get_closest_marker("slow"):
             given["enable_api_consumer_tracking"] = False
         with warnings.catch_warnings():
             # urllib3 deprecates the way in which the SDK asks for retries; any other warning is an error.

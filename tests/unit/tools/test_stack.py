@@ -26,16 +26,20 @@ class Slow(subprocess.Popen):
         print("there", flush=True)
         time.sleep(0.5)
 
+def wait():
+    for _ in range(600):  # Python notices a signal that comes right before a sleep only after it
+        time.sleep(0.1)
+
 @contextmanager
 def started(*_):
     child = None
     try:
         if "launching" in sys.argv:
             child = Slow(["true"])
-            time.sleep(60)
+            wait()
         if "starting" in sys.argv:
             print("there", flush=True)
-            time.sleep(60)
+            wait()
         yield None
     finally:
         print("a process is left" if "launching" in sys.argv and child is None else "stopped", flush=True)

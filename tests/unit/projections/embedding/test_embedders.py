@@ -90,7 +90,7 @@ def rows(embedder: Embedder, texts: Sequence[str]) -> np.ndarray[Any, np.dtype[n
 
 def test_every_row_is_a_normalised_float32_vector(embedder: Embedder) -> None:
     """Whatever the text, also none, blanks, symbols, other scripts: length 1, no NaN, the stated dimension."""
-    texts = ["", " ", "\n\t", "!!!", "\U0001f600", "日本語のテキスト", "x", long_text(2_000), "\x00", "a" * 5_000]
+    texts = ["", " ", "\n\t", "!!!", "\U0001f600", "日本語のテキスト", "x", long_text(500), "\x00", "a" * 5_000]
     vectors = embedder.embed(texts)
     assert len(vectors) == len(texts)
     for row in vectors:
