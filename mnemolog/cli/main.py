@@ -10,7 +10,6 @@ import os
 import sys
 from collections.abc import Sequence
 from importlib import import_module
-from importlib.metadata import version
 from pathlib import Path
 
 from mnemolog.cli.terminal.options import add_subcommand
@@ -22,6 +21,7 @@ from mnemolog.runtime.process import setup, threads
 from mnemolog.runtime.process.extras import remedy
 from mnemolog.runtime.settings.loading import at_home, load
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.version import read_version
 
 _COMMANDS = {
     "add": "store a memory",
@@ -94,11 +94,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _run_command(given: Sequence[str]) -> int:
+    setup.set_up()  # first, as the command's imports would keep the garbage collector busy
     options = parser(given).parse_args(given)
     for name, value in vars(options).items():
         if isinstance(value, Path):
             setattr(options, name, at_home(value))
-    setup.set_up()
     os.umask(0o077)  # files made here are readable by their owner only
     try:
         settings = _settings(options)
@@ -127,11 +127,12 @@ def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
         epilog=_EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    top.add_argument("--version", action="version", version=f"mnemolog {version('mnemolog')}")
+    top.add_argument("--version", action="version", version=f"mnemolog {read_version()}")
     commands = top.add_subparsers(title="commands", required=True, metavar="COMMAND")
     named = next((argument for argument in arguments or () if argument in _COMMANDS), None)
-    for name, what in _COMMANDS.items():
-        command = add_subcommand(commands, name, what)
+    # The other commands are needed only for the help, or to suggest one.
+    for name in [named] if named and arguments and arguments[0] == named else _COMMANDS:
+        command = add_subcommand(commands, name, _COMMANDS[name])
         if arguments is None or name == named:
             add = getattr(import_module(f"mnemolog.cli.{_MODULES.get(name, name)}"), f"add_{name}")
             add(command)

@@ -189,6 +189,7 @@ def http_server(app: ASGIApp) -> uvicorn.Server:
         uvicorn.Config(
             behind_proxies(app),
             http=Heads,
+            ws="none",
             proxy_headers=False,
             log_config=None,
             access_log=False,
