@@ -23,6 +23,7 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests import containers
 from tests.containers import skip_or_fail
+from tests.used_servers import note_server
 
 NAMED = "MNEMOLOG_TEST_KAFKA"
 _SETTINGS = {
@@ -32,8 +33,6 @@ _SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found": "true",
 }
-used: dict[str, str] = {}
-"""What the run has used, or why it could not: said at its end."""
 
 
 @dataclass(frozen=True)
@@ -97,7 +96,7 @@ def mortal(folder: Path) -> Iterator[Broker]:
 def kafka(folder: Path) -> Iterator[Kafka]:
     """Give Kafka to a whole run; skip with the reason if it cannot be had."""
     if named := os.environ.get(NAMED):
-        used["Kafka"] = f"{named}, named by {NAMED}"
+        note_server("Kafka", f"{named}, named by {NAMED}")
         yield Kafka(named)
         return
     try:
@@ -105,7 +104,7 @@ def kafka(folder: Path) -> Iterator[Kafka]:
     except containers.NotHad as error:
         not_had = str(error)
     else:
-        used["Kafka"] = f"a container of {containers.KAFKA_IMAGE} at {servers}"
+        note_server("Kafka", f"a container of {containers.KAFKA_IMAGE} at {servers}")
         yield Kafka(servers)
         stop()
         return
@@ -113,10 +112,9 @@ def kafka(folder: Path) -> Iterator[Kafka]:
         broker = Broker(folder, settings=_SETTINGS)
         broker.start()
     except CannotStart as error:
-        used["Kafka"] = f"none: {not_had}, and {error}"
         skip_or_fail(f"no Kafka: {not_had}, and {error}; name one in {NAMED}")
-    used["Kafka"] = f"a local broker at {broker.servers} ({not_had})"
+    note_server("Kafka", f"a local broker at {broker.servers} ({not_had})")
     try:
         yield Kafka(broker.servers, broker)
     finally:
-        broker.stop()
+        broker.kill()  # nobody needs its files, and closing hundreds of partitions takes long

@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from deploy.stack.kafka import JAVA_OPTIONS
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.runtime.process.server_process import run
-from tests import brokers, containers, qdrants, servers_redis
+from tests import brokers, containers
 from tests.secured import Secured, started
 
 JAVA_OPTIONS.append("-XX:TieredStopAtLevel=1")  # a test's broker ends before the optimising compiler pays off
@@ -25,7 +25,7 @@ os.environ["LANGUAGE"] = "C"  # or argparse looks for translations on disk, for 
 settings.register_profile("thorough", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("quick", settings.get_profile("thorough"), max_examples=25)
 settings.load_profile("quick")
-pytest_plugins = ["tests.selection"]
+pytest_plugins = ["tests.selection", "tests.used_servers"]
 
 
 @pytest.fixture
@@ -78,13 +78,3 @@ def _tls_connections(request: pytest.FixtureRequest) -> Iterator[None]:
 def pytest_sessionstart() -> None:
     if containers.REQUIRED:
         containers.require_images()
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Say which servers the run has used."""
-    for what, which in brokers.used.items():
-        terminalreporter.write_line(f"{what}: {which}")
-    for server in servers_redis.used:
-        terminalreporter.write_line(f"Redis: {server}")
-    for server in qdrants.used:
-        terminalreporter.write_line(f"Qdrant: {server}")

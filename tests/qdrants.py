@@ -33,12 +33,11 @@ from mnemolog.projections.qdrant_index.index import QdrantVectors
 from tests import containers
 from tests.containers import skip_or_fail
 from tests.servers_redis import free_port
+from tests.used_servers import note_server
 from tests.waiting import until
 
 NAMED, BINARY = "MNEMOLOG_TEST_QDRANT", "MNEMOLOG_TEST_QDRANT_BINARY"
 _START_SECONDS = 120
-used: dict[str, None] = {}
-"""What this run has taken, for its last lines."""
 
 Result = TypeVar("Result")
 
@@ -50,7 +49,6 @@ class QdrantServer:
         """Start it."""
         program = os.environ.get(BINARY)
         if not program:
-            used[f"none to kill: {BINARY} names no program"] = None
             skip_or_fail(f"no Qdrant server to start and kill: {BINARY} names no program")
         self._program = program
         self.folder = Path(tempfile.mkdtemp(prefix="mnemolog-qdrant-"))
@@ -75,7 +73,7 @@ class QdrantServer:
         deadline = time.monotonic() + _START_SECONDS
         while time.monotonic() < deadline and self._process.poll() is None:
             if self._answers():
-                used[f"{self._program}, started here"] = None
+                note_server("Qdrant", f"{self._program}, started here")
                 return
             time.sleep(0.05)
         pytest.fail(f"Qdrant does not start: {(self.folder / 'log').read_text()[-2_000:]}")
@@ -103,7 +101,7 @@ class QdrantContainer(QdrantServer):
 
     def __init__(self) -> None:
         self.url, self._container = containers.start_qdrant()
-        used[f"a container of {containers.QDRANT_IMAGE}"] = None
+        note_server("Qdrant", f"a container of {containers.QDRANT_IMAGE}")
         until(self._answers)
 
     def start(self) -> None:
@@ -131,7 +129,7 @@ def killable() -> QdrantServer | None:
 def named() -> str:
     """Return the URL of the one server of the whole run that the environment names; empty where it names none."""
     if url := os.environ.get(NAMED):
-        used[f"the server that {NAMED} names"] = None
+        note_server("Qdrant", f"the server that {NAMED} names")
         return url
     if (server := killable()) is None:
         return ""
@@ -146,9 +144,8 @@ def _contained() -> tuple[str, str]:
         url = containers.qdrant()
     except containers.NotHad as error:
         why = f"neither {NAMED} nor {BINARY} names a server, and {error}"
-        used[f"no server: {why}"] = None
         return "", why
-    used[f"a container of {containers.QDRANT_IMAGE}"] = None
+    note_server("Qdrant", f"a container of {containers.QDRANT_IMAGE}")
     return url, ""
 
 
@@ -162,7 +159,7 @@ def shared_server() -> str:
 
 def local_client() -> AsyncQdrantClient:
     """Return the imitation of an empty server, in memory."""
-    used.setdefault("qdrant-client's local mode")
+    note_server("Qdrant", "qdrant-client's local mode")
     return AsyncQdrantClient(location=":memory:")
 
 

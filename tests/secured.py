@@ -15,9 +15,10 @@ import redis
 
 from deploy.stack.kafka import Broker, CannotStart, Login, free_port
 from deploy.stack.redis_program import redis_program
-from tests.brokers import Kafka, used
+from tests.brokers import Kafka
 from tests.certificates import Authority, Pair
 from tests.containers import skip_or_fail
+from tests.used_servers import note_server
 
 USER, PASSWORD = "mnemolog", 'two words: "a/b@c#%d"'
 """A password with what a URL or a file of settings may stumble over."""
@@ -68,13 +69,12 @@ def started(folder: Path) -> Iterator[Secured]:
         program = redis_program(tls=True)
         broker = Broker(folder / "kafka", settings=_RULES, login=Login(server.both, authority.ca, PASSWORDS))
     except CannotStart as error:
-        used["Kafka and Redis with TLS"] = f"none: {error}"
         skip_or_fail(f"no servers with TLS: {error}")
     with contextlib.ExitStack() as stopping:
         broker.start()
         stopping.callback(broker.stop)
         version = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout.split()[2]
-        used["Kafka and Redis with TLS"] = f"a local broker at {broker.servers} (SASL_SSL), {program} {version}"
+        note_server("Kafka and Redis with TLS", f"a local broker at {broker.servers} (SASL_SSL), {program} {version}")
         url = stopping.enter_context(_redis(folder, server, authority))
         kafka = {
             "kafka_tls": True,

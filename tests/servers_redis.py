@@ -22,11 +22,10 @@ from deploy.stack.kafka import CannotStart
 from deploy.stack.redis_program import redis_program
 from tests import containers
 from tests.containers import skip_or_fail
+from tests.used_servers import note_server
 
 NAMED = "MNEMOLOG_TEST_REDIS"
 SLOTS = 16_384
-used: dict[str, None] = {}
-"""What this run has taken, for its last lines."""
 
 
 @cache
@@ -55,7 +54,7 @@ class RedisServer:
 
     def start(self) -> None:
         """Start it on what its folder holds, and wait until it answers."""
-        used[f"{self.command[0]}, version {version(self.command[0])}, started here"] = None
+        note_server("Redis", f"{self.command[0]}, version {version(self.command[0])}, started here")
         log = (self.folder / "log").open("ab")
         self._process = subprocess.Popen(self.command, stdout=log, stderr=log)
         log.close()
@@ -102,14 +101,14 @@ class RedisServer:
 def shared_redis() -> str:
     """Return the URL of one server for the whole run, which nobody kills or flushes; skip where there is none."""
     if named := os.environ.get(NAMED):
-        used[f"the server that {NAMED} names"] = None
+        note_server("Redis", f"the server that {NAMED} names")
         return named
     try:
         url = containers.redis()
     except containers.NotHad:
         pass
     else:
-        used[f"a container of {containers.REDIS_IMAGE}"] = None
+        note_server("Redis", f"a container of {containers.REDIS_IMAGE}")
         return url
     server = RedisServer()
     atexit.register(server.remove)

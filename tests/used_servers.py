@@ -1,0 +1,27 @@
+"""The last lines of a run say which servers it has used, in whichever of its processes.
+
+PYTEST_DONT_REWRITE: helpers import this plugin before pytest does.
+"""
+
+import pytest
+
+_used: set[str] = set()
+
+
+def note_server(kind, description):
+    _used.add(f"{kind}: {description}")
+
+
+def pytest_sessionfinish(session):
+    if hasattr(session.config, "workeroutput"):
+        session.config.workeroutput["servers"] = sorted(_used)
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_testnodedown(node):
+    _used.update(getattr(node, "workeroutput", {}).get("servers", ()))  # a worker that crashed has none
+
+
+def pytest_terminal_summary(terminalreporter):
+    for line in sorted(_used):
+        terminalreporter.write_line(line)
