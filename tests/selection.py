@@ -41,6 +41,7 @@ ESSENTIAL = (
 """What CI cannot pass without: both SDKs on Kafka, and kill -9 under load on both runtimes."""
 SECOND = r"tests/sdk/test_(?!sap_guide)[m-z]"
 """The tests on Kafka's second deployment; none that `make test` runs."""
+_SHORTEST = r"tests/unit/(domain|gateway|workers)/"
 _LIMIT = "the time limit came first"
 _BEGUN = pytest.StashKey[float]()
 
@@ -54,8 +55,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Note when the run began."""
     config.stash[_BEGUN] = time.monotonic()
-    if config.getoption("--rotate"):
-        config.option.loadscopereorder = False  # or xdist would always begin with the largest group
+    config.option.loadscopereorder = False  # or xdist would order the groups by their size
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -73,6 +73,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if seed := config.getoption("--rotate"):
         first = {item.path for item in items if _is_essential(item) and item.get_closest_marker("slow")}
         items.sort(key=lambda item: (item.path not in first, random.Random(seed + _file(item.nodeid)).random()))
+    else:
+        items.sort(key=_rank_start)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -99,10 +101,22 @@ def _choose_group(item: pytest.Item) -> str:
     test = item.nodeid
     if "kafka" in getattr(item, "fixturenames", ()) and not item.get_closest_marker("slow"):
         return "kafka"  # or a second process would start a broker
+    if re.match(r"tests/sdk/.*\[embedded\b", test):
+        return "embedded"
     shared = re.search(r"\[(kafka|secured|seeds \d+)\b", test)
     if shared is None:
         return _file(test)
     return "second kafka" if shared[1] == "kafka" and re.match(SECOND, test) else shared[1]
+
+
+def _rank_start(item: pytest.Item) -> int:
+    """Begin with the longest groups. A broker is never idle, so it starts late, beside the shortest files."""
+    group = _choose_group(item)
+    if group == "embedded" or item.get_closest_marker("slow"):
+        return 0
+    if group == "kafka":
+        return 2
+    return 3 if re.match(_SHORTEST, group) else 1
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

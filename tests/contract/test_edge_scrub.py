@@ -13,6 +13,7 @@ import qdrant_edge as engine
 
 from mnemolog.projections.edge_index.index import EdgeVectors
 from tests.contract.test_vectors import apply, found, identifier, point, reopened, vector
+from tests.files import find_files
 
 pytestmark = pytest.mark.contract
 
@@ -22,8 +23,7 @@ def holding(folder: Path, wanted: Sequence[float]) -> set[str]:
     row = np.asarray(wanted, dtype=np.float32)
     logged = b"".join(b"\xfa" + struct.pack(">f", float(number)) for number in row[:8])
     forms = ((row / np.linalg.norm(row))[:8].tobytes(), logged)
-    files = [path for path in folder.rglob("*") if path.is_file()]
-    return {path.name for path in files if any(form in path.read_bytes() for form in forms)}
+    return find_files(folder, *forms)
 
 
 def scrubbed(made: EdgeVectors) -> bool:

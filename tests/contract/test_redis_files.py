@@ -15,6 +15,7 @@ from mnemolog.domain.values.view_ops import Drop, Put
 from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.files import RedisFiles
 from mnemolog.projections.redis_store.store import RedisStore
+from tests.files import find_files
 from tests.servers_redis import RedisServer
 
 pytestmark = pytest.mark.contract
@@ -42,14 +43,7 @@ class Held:
 
     def in_files(self, text: str = SECRET) -> set[str]:
         """Return the files of the server that hold a text; one that goes away meanwhile holds nothing."""
-        found = set()
-        for path in self.server.folder.rglob("*"):
-            try:
-                if path.is_file() and text.encode() in path.read_bytes():
-                    found.add(path.name)
-            except FileNotFoundError:
-                continue
-        return found
+        return find_files(self.server.folder, text.encode())
 
     async def rewritten(self) -> None:
         """Step until the files have been rewritten: the turn may be somebody's for a moment."""

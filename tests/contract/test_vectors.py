@@ -27,6 +27,7 @@ from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.projections.vectors.points import ModelMismatchError
 from tests import qdrants
+from tests.files import read_files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -476,7 +477,7 @@ def test_the_engines_files_name_nobody_and_keep_no_removed_vector(tmp_path: Path
     apply(first, [point(1, scope=scope), point(2, scope=scope)])
     apply(first, gone=[identifier(1)])
     asyncio.run(first.close())
-    stored = b"".join(path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
+    stored = b"".join(raw for _, raw in read_files(tmp_path))
     assert b"of-secrets" not in stored
     chunks = [np.fromfile(path, dtype=np.float32) for path in tmp_path.rglob("chunk_*.mmap")]
     kept = np.concatenate(chunks).reshape(-1, DIMENSION)

@@ -1,12 +1,12 @@
 """Search a deployment for bytes, without any code of mnemolog: files, Kafka's topics, Redis."""
 
-import errno
-import os
 from collections import Counter
-from contextlib import closing, suppress
+from contextlib import closing
 
 import redis
 from kafka import KafkaConsumer, TopicPartition
+
+from tests.files import read_files
 
 RECEIPT_PLACES = {"memory.facts": "log", "memory.commands": "commands", "memory.inbox": "inbox"}
 
@@ -15,27 +15,8 @@ def count(needles, raw):
     return sum(needle in raw for needle in needles)
 
 
-def read_without_holes(path):
-    """The vector engine's files are large and sparse."""
-    parts, end = [], 0
-    with path.open("rb", buffering=0) as file:
-        while True:
-            try:
-                start = file.seek(end, os.SEEK_DATA)
-                end = file.seek(start, os.SEEK_HOLE)
-            except OSError as error:
-                if error.errno != errno.ENXIO:
-                    raise
-                return bytes(4_096).join([b"", *parts, b""])
-            parts.append(os.pread(file.fileno(), end - start, start))
-
-
 def search_files(folder, needles):
-    found = Counter()
-    for path in filter(lambda path: path.is_file(), folder.rglob("*")):
-        with suppress(FileNotFoundError):
-            found[str(path.relative_to(folder))] = count(needles, read_without_holes(path))
-    return +found
+    return +Counter({str(path.relative_to(folder)): count(needles, raw) for path, raw in read_files(folder)})
 
 
 def search_topics(servers, prefix, needles):

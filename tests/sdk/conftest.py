@@ -19,7 +19,7 @@ from datarobot.models.memory import MemorySpace, Session
 from datarobot.rest import RESTClientObject
 from sap_cloud_sdk.agent_memory import AccessStrategy, AgentMemoryClient, AgentMemoryConfig, create_client
 
-from tests import qdrants, servers_redis
+from tests import models, qdrants, servers_redis
 from tests.sdk.servers import Credentials, Distributed, Embedded, Runtime, Server
 from tests.sdk.wire import Clients, Connect, Http, bearer, disconnect, known, token_of
 
@@ -96,6 +96,21 @@ def open_server(runtime: Runtime) -> Iterator[Server]:
     """Return a server that lets everyone in."""
     with runtime.serve("--no-auth", model="hashing") as running:
         yield running
+
+
+@pytest.fixture(scope="package")
+def language_model() -> Iterator[models.Model]:
+    """Return the model of `learning_server`; a test resets it first."""
+    with models.serving() as model:
+        yield model
+
+
+@pytest.fixture(scope="package")
+def learning_server(runtime: Runtime, language_model: models.Model) -> Iterator[Server]:
+    """Return a server with a language model. Its log must verify in the end."""
+    with runtime.serve(model="hashing", extract_url=language_model.url, extract_model="small") as running:
+        yield running
+        running.operate("audit", "verify")
 
 
 @pytest.fixture

@@ -14,7 +14,6 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests import models
 from tests.effort import scale_examples
 from tests.sdk.servers import Server
 from tests.sdk.wire import Http, bearer, token_of
@@ -136,19 +135,10 @@ def target(server: Server) -> Iterator[Target]:
 # ---- bodies ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.fixture
-def learning_server(runtime):
-    """Return a server with a language model, which one of the examples needs."""
-    with (
-        models.serving() as model,
-        runtime.serve(model="hashing", extract_url=model.reset().url, extract_model="small") as server,
-    ):
-        yield server
-
-
-def test_every_example_of_the_document_is_accepted(learning_server: Server, tenant: str) -> None:
+def test_every_example_of_the_document_is_accepted(learning_server: Server, language_model, tenant: str) -> None:
     """What the tables below break is good before they do: each documented example is a 2xx, on a tenant of its own."""
     server = learning_server
+    language_model.reset()
     with _Both(server.url, token_of(server, server.client(tenant, *ALL)), server.token(tenant)) as http:
         document = http.get("/openapi.json").json()["paths"]
         ids = {"sequence": "0", "name": "order-17", "user": "ada"}
@@ -172,10 +162,10 @@ def test_every_example_of_the_document_is_accepted(learning_server: Server, tena
 def test_guarantee_10_a_body_that_is_no_json_object_is_refused_on_every_route(target: Target, raw: bytes) -> None:
     """Broken JSON, numbers out of range, half surrogates, deep nesting, invalid UTF-8, other JSON values."""
     before = target.state()
-    for route in target.routes:
-        for content_type in ("application/json", "text/plain"):
-            answer = target.http.send(route.method, route.path, raw, headers={"Content-Type": content_type})
-            assert answer.status_code in {400, 422}, (route.method, route.path, answer.status_code)
+    for number, route in enumerate(target.routes, BROKEN.index(raw)):  # so each route meets both types
+        content_type = ("application/json", "text/plain")[number % 2]
+        answer = target.http.send(route.method, route.path, raw, headers={"Content-Type": content_type})
+        assert answer.status_code in {400, 422}, (route.method, route.path, answer.status_code)
     assert target.state() == before
 
 

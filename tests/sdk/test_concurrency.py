@@ -13,13 +13,14 @@ from datarobot.models.memory import Emitter, MemorySpace, Session
 from sap_cloud_sdk.agent_memory import AgentMemoryClient, MessageRole
 from sap_cloud_sdk.agent_memory.exceptions import AgentMemoryNotFoundError
 
+from tests.effort import scale_examples
 from tests.sdk.servers import Server
 from tests.sdk.wire import Clients, Http, known
 
 pytestmark = [pytest.mark.sdk, pytest.mark.timeout(900)]  # hundreds of requests, one after the other
 WRITERS = 8
 APPENDS = 25
-ROUNDS = 50
+ROUNDS = scale_examples(50)
 AGENT: Emitter = {"type": "agent"}
 
 
@@ -115,7 +116,7 @@ def test_guarantee_1_messages_of_concurrent_writers_are_all_kept_in_one_order(sa
 def test_guarantee_5_a_memory_is_seen_by_the_first_read_after_its_write(
     server: Server, tenant: str, sap: AgentMemoryClient, sap_clients: Clients
 ) -> None:
-    """50 of 50: get, list, count and search of another client see each memory at once, its update and its deletion."""
+    """Each time: get, list, count and search of another client see each memory at once, its update and its deletion."""
     reader = sap_clients(server.client(tenant))
     for number in range(ROUNDS):
         made = sap.add_memory("a", "i", f"The user owns bicycle number {number}")
@@ -135,7 +136,7 @@ def test_guarantee_5_a_memory_is_seen_by_the_first_read_after_its_write(
 
 
 def test_guarantee_5_a_message_is_seen_by_the_first_read_after_its_write(sap: AgentMemoryClient) -> None:
-    """50 of 50: a list sees each message at once, and each deletion."""
+    """Each time: a list sees each message at once, and each deletion."""
     for number in range(ROUNDS):
         made = sap.add_message("a", "i", "g", MessageRole.USER, str(number))
         assert sap.list_messages("a", "i", "g") == [made] == sap.list_messages(role="USER")
@@ -144,7 +145,7 @@ def test_guarantee_5_a_message_is_seen_by_the_first_read_after_its_write(sap: Ag
 
 
 def test_guarantee_5_sessions_and_events_are_seen_by_the_first_read_after_their_write(space: MemorySpace) -> None:
-    """50 of 50: gets, lists and totals see each session, event, change and deletion at once."""
+    """Each time: gets, lists and totals see each session, event, change and deletion at once."""
     for number in range(ROUNDS):
         session = Session.create(known(space.id), ["ann"], description=f"session {number}")
         assert [found.id for found in Session.list(known(space.id))] == [session.id]

@@ -8,7 +8,6 @@ import pytest
 
 from mnemolog.cli.main import main
 from mnemolog.client import AsyncMemory, Conflict, Memory, NotFound
-from tests import models
 from tests.examples import read_programs, run_program
 from tests.sdk.wire import Http, bearer
 from tests.waiting import until
@@ -17,28 +16,15 @@ pytestmark = pytest.mark.sdk
 CITIES = ("Berlin", "Lisbon", "Rome")
 
 
-@pytest.fixture(scope="module")
-def served():
-    with models.serving() as model:
-        yield model
-
-
-@pytest.fixture(scope="module")
-def learning(runtime, served):
-    with runtime.serve(model="hashing", extract_url=served.url, extract_model="small") as server:
-        yield server
-        server.operate("audit", "verify")
+@pytest.fixture
+def token(learning_server, language_model, tenant):
+    language_model.reset()
+    return learning_server.operate("tokens", "create", "--tenant", tenant)["token"]
 
 
 @pytest.fixture
-def token(learning, served, tenant):
-    served.reset()
-    return learning.operate("tokens", "create", "--tenant", tenant)["token"]
-
-
-@pytest.fixture
-def memory(learning, token):
-    with Memory(learning.url, token=token) as opened:
+def memory(learning_server, token):
+    with Memory(learning_server.url, token=token) as opened:
         yield opened
 
 
@@ -46,10 +32,10 @@ def texts(entries):
     return [entry.text.removeprefix("Noted: ") for entry in entries]
 
 
-def test_a_message_takes_along_what_the_model_has_seen_with_it(memory, served):
+def test_a_message_takes_along_what_the_model_has_seen_with_it(memory, language_model):
     talk = memory.conversation("chat", user="ann")
     secret, small_talk, tea = (talk.add("user", text) for text in ("I have gout.", "Nice day", "I like tea."))
-    served.once(lambda: talk.delete_message(secret.id))
+    language_model.once(lambda: talk.delete_message(secret.id))
     (learned,) = talk.learn().added
     assert (texts(memory.list()), learned.sources, learned.conversation) == (["I like tea."], [tea.id], "chat")
     assert memory.origin(learned.id).sources == [tea]
@@ -85,7 +71,7 @@ def test_the_latest_remaining_city_is_current(memory, ways):
             assert texts(memory.list(user=user)) == [f"I live in {max(left)}."]
 
 
-def test_undoing_a_writer_leaves_the_context_as_before_and_lists_the_answers(learning, memory, tenant):
+def test_undoing_a_writer_leaves_the_context_as_before_and_lists_the_answers(learning_server, memory, tenant):
     def recall():
         return memory.context("account tea city", user="ann")
 
@@ -97,8 +83,8 @@ def test_undoing_a_writer_leaves_the_context_as_before_and_lists_the_answers(lea
     shared = memory.add("Plans a trip.", user="ann", agent="planner")
     before = recall()
     answer(before)
-    made = learning.operate("tokens", "create", "--tenant", tenant)
-    with Memory(learning.url, token=made["token"]) as rogue:
+    made = learning_server.operate("tokens", "create", "--tenant", tenant)
+    with Memory(learning_server.url, token=made["token"]) as rogue:
         rogue.add("The account is 6666.", user="ann", key="account")
         rogue.retire(tea.id)
         rogue.add("Hates tea.", user="ann", key="drink")
@@ -122,14 +108,14 @@ def test_undoing_a_writer_leaves_the_context_as_before_and_lists_the_answers(lea
     assert plan.apply().changes == []
 
 
-def test_retired_and_expired_memories_leave_all_reads_but_the_past(learning, memory, token):
+def test_retired_and_expired_memories_leave_all_reads_but_the_past(learning_server, memory, token):
     retired = memory.add("Likes tea.", user="ann", key="drink")
     expired = memory.add("Wants tea now.", user="ann", expires=datetime.now(UTC) - timedelta(seconds=1))
     with pytest.raises(Conflict):
         memory.retire(retired.id, expected=7)
     memory.retire(retired.id, expected=1)
     assert memory.list() == memory.search("tea", user="ann") == list(memory.context("tea", user="ann").items) == []
-    with Http(learning.url, bearer(token)) as http:
+    with Http(learning_server.url, bearer(token)) as http:
         assert list(http.get("/v1/memories?$count=true").json().values()).count(0) == 1
         assert http.get(f"/v1/memories({expired.id})").status_code == 404
     assert [one.retired for one in memory.list(retired=True)] == ["removed", "expired"]
@@ -149,9 +135,9 @@ def test_retired_and_expired_memories_leave_all_reads_but_the_past(learning, mem
         memory.restore(retired.id)
 
 
-def test_the_asynchronous_client_and_the_shell(learning, memory, token, capsys):
+def test_the_asynchronous_client_and_the_shell(learning_server, memory, token, capsys):
     async def learn_and_undo():
-        async with AsyncMemory(learning.url, token=token) as client:
+        async with AsyncMemory(learning_server.url, token=token) as client:
             talk = client.conversation("chat", user="ann")
             await talk.add_many(
                 [{"role": "user", "text": f"I like {it}. " + "So " * 1_500} for it in ("tea", "\x1brum")]
@@ -159,7 +145,7 @@ def test_the_asynchronous_client_and_the_shell(learning, memory, token, capsys):
             assert len((await talk.learn()).added) == 2
             return await (await client.undo(conversation="chat", user="ann")).apply()
 
-    command = ["undo", "--of", asyncio.run(learn_and_undo()).id, "--to", learning.url, "--token", token]
+    command = ["undo", "--of", asyncio.run(learn_and_undo()).id, "--to", learning_server.url, "--token", token]
     assert (main(command), memory.list()) == (0, [])
     printed = capsys.readouterr().out
     assert (printed.count("restore"), printed.count("reinstate"), "\x1b" in printed) == (2, 2, False)
@@ -167,8 +153,8 @@ def test_the_asynchronous_client_and_the_shell(learning, memory, token, capsys):
 
 
 @pytest.mark.slow
-def test_the_worker_learns_from_idle_conversations_but_not_from_imports(runtime, served, tenant):
-    settings = {"extract_url": served.reset().url, "extract_model": "small", "learn_after": "1"}
+def test_the_worker_learns_from_idle_conversations_but_not_from_imports(runtime, language_model, tenant):
+    settings = {"extract_url": language_model.reset().url, "extract_model": "small", "learn_after": "1"}
     with runtime.serve(model="hashing", **settings) as server, Memory(server.url, token=server.token(tenant)) as memory:
         memory.conversation("Berlin").add_many(
             [{"role": "user", "text": "I like rum.", "created": "2020-01-01T00:00Z"}]

@@ -15,6 +15,7 @@ from mnemolog.cli.main import main
 from mnemolog.client import Unavailable
 from mnemolog.runtime.process.server_process import ServerProcess
 from tests import models
+from tests.files import read_files
 from tests.sdk import servers
 from tests.waiting import until
 
@@ -85,7 +86,7 @@ def test_no_file_keeps_what_was_learned_from_an_erased_message(model, tmp_path):
         talk.learn()
         memory.retire(memory.add("Bob has mumps.", user="bob").id)
         memory.forget(user="bob")
-    stored = b"".join(path.read_bytes() for path in data.rglob("*") if path.is_file())
+    stored = b"".join(raw for _, raw in read_files(data))
     assert [text in stored for text in (b"Noted: I like", b"Noted: I have", b"mumps")] == [True, False, False]
     key.write_text("11" * 32)
     for erased in (asthma, late):

@@ -111,11 +111,11 @@ def test_each_tool_works_over_pipes_on_a_folder(tmp_path: Path) -> None:
     """The folder is the same that a program opens, and what one has written the other reads."""
 
     async def told() -> None:
-        async with over_pipes("--data", str(tmp_path), "--user", "ann") as client:
+        async with over_pipes("--data", str(tmp_path), "--user", "ann", MNEMOLOG_MODEL="hashing") as client:
             await story(client)
 
     asyncio.run(told())
-    with Memory(tmp_path) as memory:
+    with Memory(tmp_path, model="hashing") as memory:
         assert [entry.text for entry in memory.list(user="ann")] == ["Ann lives in Oslo."]
 
 

@@ -31,7 +31,7 @@ def test_datarobots_client_waits_and_loses_nothing(slow: Server, tenant: str) ->
     with warnings.catch_warnings():
         # urllib3 deprecates the way in which the SDK asks for retries; any other warning is an error.
         warnings.filterwarnings("ignore", "Using an empty collection for 'allowed_methods'", FutureWarning)
-        client = Client(token=slow.token(tenant), endpoint=f"{slow.url}/api/v2")
+        client = Client(token=slow.token(tenant), endpoint=f"{slow.url}/api/v2", enable_api_consumer_tracking=False)
         try:
             space = MemorySpace.create()
             session = Session.create(known(space.id), ["ann"])

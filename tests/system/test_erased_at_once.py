@@ -14,7 +14,7 @@ import httpx
 import pytest
 
 from mnemolog.runtime.process.server_process import ServerProcess
-from tests.system.test_erasure import files_with
+from tests.files import find_files
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 MANY = 2_500
@@ -94,11 +94,11 @@ def test_guarantee_7_no_route_gives_an_erased_text_after_the_answer(asked: httpx
         assert asked.post("/v1/admin/erasures", json={"kind": "owner", **ANN}).status_code == 202
         answered.set()
         deadline = time.monotonic() + 120
-        while files_with(tmp_path / "data", SECRET.encode()) and time.monotonic() < deadline and not shown:
+        while find_files(tmp_path / "data", SECRET.encode()) and time.monotonic() < deadline and not shown:
             time.sleep(0.2)
         stop.set()
         for one in asking:
             one.result()
     assert not shown
     assert rounds > len(asking), "each route was asked again after the answer"
-    assert not files_with(tmp_path / "data", SECRET.encode())
+    assert not find_files(tmp_path / "data", SECRET.encode())

@@ -16,6 +16,7 @@ import pytest
 
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.runtime.process.server_process import ServerProcess
+from tests.files import find_files
 
 pytestmark = pytest.mark.system
 TEXT = "the launch code of the red button is seventeen"
@@ -73,19 +74,6 @@ def _cbor(number: float) -> bytes:
     return b"\xf9" + half if struct.unpack(">e", half)[0] == number else b"\xfa" + struct.pack(">f", number)
 
 
-def files_with(data: Path, *wanted: bytes) -> set[str]:
-    """Return the files under a folder that hold any of these bytes; one that goes away meanwhile holds nothing."""
-    found = set()
-    for path in data.rglob("*"):
-        try:
-            content = path.read_bytes() if path.is_file() else b""
-        except FileNotFoundError:
-            continue
-        if any(form in content for form in wanted):
-            found.add(path.name)
-    return found
-
-
 def test_guarantee_7_erased_bytes_are_in_no_file(ask: Asked) -> None:
     """A memory, a message, an event, an owner, a session whose grace has passed: text and vector, within seconds."""
     owner = {"agentID": "a", "invokerID": "b"}
@@ -102,14 +90,14 @@ def test_guarantee_7_erased_bytes_are_in_no_file(ask: Asked) -> None:
     assert [hit["id"] for hit in found] == [memory]
     wanted = forms(TEXT)
     for form in wanted.values():
-        assert files_with(ask.data, form), "the search for bytes must find them while they are there"
+        assert find_files(ask.data, form), "the search for bytes must find them while they are there"
 
     ask("DELETE", f"/v1/memories({memory})")
     ask("POST", "/v1/admin/erasures", {"kind": "owner", **owner})
     ask("DELETE", f"{sessions}{session}/events/0/")
     ask("DELETE", f"/api/v2/memory/{space}/")
     deadline = time.monotonic() + _PATIENCE
-    while (left := files_with(ask.data, *wanted.values())) and time.monotonic() < deadline:
+    while (left := find_files(ask.data, *wanted.values())) and time.monotonic() < deadline:
         time.sleep(0.2)
     assert not left
 
@@ -132,7 +120,7 @@ def test_guarantee_7_a_server_that_is_never_idle_forgets_as_well(ask: Asked) -> 
     try:
         ask("DELETE", f"/v1/memories({memory})")
         deadline = time.monotonic() + _PATIENCE
-        while (left := files_with(ask.data, *wanted.values())) and time.monotonic() < deadline:
+        while (left := find_files(ask.data, *wanted.values())) and time.monotonic() < deadline:
             time.sleep(0.2)
     finally:
         stop.set()
@@ -157,10 +145,10 @@ def test_guarantee_7_an_erased_owners_name_is_in_no_file(ask: Asked) -> None:
     while told() != [("search", 2, 2)]:
         assert time.monotonic() < deadline, told()
         time.sleep(0.2)
-    assert files_with(ask.data, name.encode())
+    assert find_files(ask.data, name.encode())
 
     ask("POST", "/v1/admin/erasures", {"kind": "owner", **owner})
-    while left := files_with(ask.data, name.encode()):
+    while left := find_files(ask.data, name.encode()):
         assert time.monotonic() < deadline, left
         time.sleep(0.2)
     everything = ask("GET", "/audit/usage")["records"]

@@ -14,6 +14,7 @@ import pytest
 
 from mnemolog.runtime.process.server_process import ServerProcess
 from tests.brokers import Kafka
+from tests.files import find_files
 from tests.killing.processes import PATIENCE, Deployment, Node
 from tests.servers_redis import RedisServer
 from tests.waiting import until
@@ -52,14 +53,7 @@ class Whole:
 
     def files_with(self, text: str) -> set[str]:
         """Return the files of Redis that hold a text; one that goes away meanwhile holds nothing."""
-        found = set()
-        for path in self.redis.folder.rglob("*"):
-            try:
-                if path.is_file() and text.encode() in path.read_bytes():
-                    found.add(path.name)
-            except FileNotFoundError:
-                continue
-        return found
+        return find_files(self.redis.folder, text.encode())
 
     def names_in_usage(self) -> list[str]:
         """Return whose memories were searched or listed, of all that is told; the question itself names nobody."""

@@ -30,6 +30,7 @@ import pytest
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
+from tests.files import read_files
 from tests.simulation import invariants
 
 pytestmark = pytest.mark.system
@@ -240,7 +241,7 @@ def eventually(ask: Callable[[], Any], good: Callable[[Any], bool], seconds: flo
 
 def in_files(data: Path, text: bytes) -> list[str]:
     """Return the files of a folder that hold these bytes."""
-    return [str(p.relative_to(data)) for p in data.rglob("*") if p.is_file() and text in p.read_bytes()]
+    return [str(path.relative_to(data)) for path, raw in read_files(data) if text in raw]
 
 
 def check_folder(data: Path) -> None:

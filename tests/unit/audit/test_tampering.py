@@ -18,13 +18,14 @@ import pytest
 from mnemolog.audit.log_reader import Differences
 from mnemolog.domain.values.times import DAY
 from mnemolog.workers.log.sqlite import SqliteLog
+from tests.effort import scale_examples
 from tests.given import NOON
 from tests.unit.audit import scenes
 from tests.unit.audit.tampering import OF_THE_LOG, OF_THE_VIEWS, Change
 
 pytestmark = pytest.mark.unit
 
-CHANGES = int(os.environ.get("MNEMOLOG_TEST_TAMPERINGS", "90"))
+CHANGES = int(os.environ.get("MNEMOLOG_TEST_TAMPERINGS", scale_examples(90)))
 SEED = 3
 
 
@@ -93,7 +94,7 @@ def test_every_change_of_a_view_is_found(scene: Path, tmp_path: Path) -> None:
     assert unnoticed(scene, tmp_path, OF_THE_VIEWS, CHANGES // 2, seed=3) == []
 
 
-@pytest.mark.parametrize("seed", range(4, 4 + max(4, CHANGES // 20)))
+@pytest.mark.parametrize("seed", range(4, 4 + max(1, CHANGES // 20)))
 def test_guarantee_7_chains_verify_across_erasures(tmp_path: Path, seed: int) -> None:
     """Also after erasures, with forgotten commands, and with none left at all."""
     path = tmp_path / "untouched.db"

@@ -17,6 +17,8 @@ import pytest
 from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, Unavailable
 from mnemolog.client.asynchronous import AsyncConversation
 from mnemolog.client.synchronous import Conversation
+from mnemolog.files import FileLock
+from tests.effort import scale_examples
 
 pytestmark = pytest.mark.unit
 
@@ -105,7 +107,7 @@ def test_a_folder_whose_opening_is_interrupted_can_be_opened_again(tmp_path: Pat
 def test_a_program_may_end_while_the_model_is_loaded(tmp_path: Path) -> None:
     """Native code must not run while Python ends: the process would abort."""
     text = "import os, sys; os.environ['MNEMOLOG_MODEL'] = 'all-MiniLM-L6-v2'; from mnemolog import Memory; "
-    for wait in ("0", "0.1", "0.2"):
+    for wait in ("0.1", "0", "0.2")[: scale_examples(3)]:
         done = program(f"{text}import time; Memory(sys.argv[1]); time.sleep({wait})", tmp_path)
         assert (done.returncode, done.stderr) == (0, "")
 
@@ -141,9 +143,11 @@ def test_one_process_may_open_a_folder_twice(tmp_path: Path) -> None:
     assert len(second.list(user="ann")) == 1
     with pytest.raises(Unavailable, match="closed"):
         first.list(user="ann")
+    lock = FileLock(tmp_path / "sequencing.lock")
+    assert lock.is_locked()
     del second
     gc.collect()
-    assert program("import sys; from mnemolog import Memory; Memory(sys.argv[1])", tmp_path).returncode == 0
+    assert not lock.is_locked()
 
 
 @pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="open files are listed in /proc")

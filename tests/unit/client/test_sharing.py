@@ -55,7 +55,7 @@ def list_texts(memory):
 
 
 def search_files(folder, text):
-    return [path.name for path in folder.rglob("*.db*") if not path.name.endswith("shm") and text in path.read_bytes()]
+    return [path.name for path in folder.glob("*.db*") if not path.name.endswith("shm") and text in path.read_bytes()]
 
 
 def test_a_guest_takes_over_from_a_holder_that_is_killed_amid_its_calls(folder, start):

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.files import find_files
+
 pytestmark = pytest.mark.unit
 PAGE = (Path(__file__).parents[3] / "docs" / "tutorial.md").read_text("utf-8")
 DAY = re.compile(r"\d{4}-\d\d-\d\d")
@@ -53,6 +55,4 @@ def test_the_chat_remembers_and_forgetting_leaves_no_vector(prompts, tmp_path, m
     assert vectors
     exec(forget, {})  # noqa: S102
     assert capsys.readouterr().out.splitlines() == ["What a lovely name!", "Mia.", "['Mia.']"]
-    for file in filter(Path.is_file, tmp_path.rglob("*")):
-        stored = file.read_bytes()
-        assert not any(secret in stored for secret in (b"called Mia", *vectors)), file
+    assert not find_files(tmp_path, b"called Mia", *vectors)

@@ -170,7 +170,6 @@ def test_head_is_served() -> None:
 # ---- input of every kind ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("method", "path"), BODIES)
 @pytest.mark.parametrize(
     "content",
     [
@@ -193,13 +192,14 @@ def test_head_is_served() -> None:
         b"{}{}",
     ],
 )
-def test_a_body_that_is_no_json_object_is_a_mistake_of_the_caller(method: str, path: str, content: bytes) -> None:
+def test_a_body_that_is_no_json_object_is_a_mistake_of_the_caller(content: bytes) -> None:
     """Broken JSON, broken UTF-8, numbers without bound, half surrogates, deep nesting: 400 or 422, nothing stored."""
     server = Server(no_auth=True)
-    response = server.send(method, path, content=content)
-    assert response.status_code == (422 if path.startswith("/api") else 400)
-    assert len(response.content) < 1_000
-    checked(response)
+    for method, path in BODIES:
+        response = server.send(method, path, content=content)
+        assert response.status_code == (422 if path.startswith("/api") else 400), (method, path)
+        assert len(response.content) < 1_000
+        checked(response)
     assert server.world.envelopes == []
 
 

@@ -66,29 +66,29 @@ def test_directories_are_listed_renamed_and_deleted(tool: MnemologMemoryTool) ->
     assert TEA not in str(tool.call({"command": "view", "path": "/memories"}))
 
 
-@pytest.mark.parametrize(
-    ("wrong", "said"),
-    [
-        ({"command": "create", "path": TEA, "file_text": "x"}, "already exists"),
-        ({"command": "create", "path": "/memories/ann", "file_text": "x"}, "already exists"),
-        ({"command": "create", "path": f"{TEA}/a/x", "file_text": "x"}, "is a file, not a directory"),
-        ({"command": "view", "path": "/etc/passwd"}, "must start with /memories"),
-        ({"command": "view", "path": "/memories/../etc"}, "must start with /memories"),
-        ({"command": "view", "path": "/memoriesque"}, "must start with /memories"),
-        ({"command": "view", "path": "/memories/none"}, "does not exist"),
-        ({"command": "delete", "path": "/memories/none"}, "does not exist"),
-        ({"command": "delete", "path": "/memories"}, "itself cannot be deleted"),
-        ({"command": "insert", "path": TEA, "insert_line": 3, "insert_text": "x"}, r"\[0, 2\]"),
-        ({"command": "str_replace", "path": TEA, "old_str": "coffee", "new_str": "x"}, "did not appear verbatim"),
-        ({"command": "str_replace", "path": TEA, "old_str": "l", "new_str": "x"}, "in lines: 1, 2"),
-        ({"command": "rename", "old_path": "/memories/ann", "new_path": "/memories/ann/x"}, "cannot become"),
-    ],
-)
-def test_claude_is_told_what_cannot_be(tool: MnemologMemoryTool, wrong: dict[str, object], said: str) -> None:
+REFUSED = [
+    ({"command": "create", "path": TEA, "file_text": "x"}, "already exists"),
+    ({"command": "create", "path": "/memories/ann", "file_text": "x"}, "already exists"),
+    ({"command": "create", "path": f"{TEA}/a/x", "file_text": "x"}, "is a file, not a directory"),
+    ({"command": "view", "path": "/etc/passwd"}, "must start with /memories"),
+    ({"command": "view", "path": "/memories/../etc"}, "must start with /memories"),
+    ({"command": "view", "path": "/memoriesque"}, "must start with /memories"),
+    ({"command": "view", "path": "/memories/none"}, "does not exist"),
+    ({"command": "delete", "path": "/memories/none"}, "does not exist"),
+    ({"command": "delete", "path": "/memories"}, "itself cannot be deleted"),
+    ({"command": "insert", "path": TEA, "insert_line": 3, "insert_text": "x"}, r"\[0, 2\]"),
+    ({"command": "str_replace", "path": TEA, "old_str": "coffee", "new_str": "x"}, "did not appear verbatim"),
+    ({"command": "str_replace", "path": TEA, "old_str": "l", "new_str": "x"}, "in lines: 1, 2"),
+    ({"command": "rename", "old_path": "/memories/ann", "new_path": "/memories/ann/x"}, "cannot become"),
+]
+
+
+def test_claude_is_told_what_cannot_be(tool: MnemologMemoryTool) -> None:
     """And nothing changes."""
-    with pytest.raises(ToolError, match=said):
-        tool.call(wrong)
-    assert "Oolong" in str(tool.call({"command": "view", "path": TEA}))
+    for wrong, said in REFUSED:
+        with pytest.raises(ToolError, match=said):
+            tool.call(wrong)
+        assert "Oolong" in str(tool.call({"command": "view", "path": TEA})), wrong
 
 
 def test_a_change_of_what_has_changed_is_refused(

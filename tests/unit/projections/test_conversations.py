@@ -12,6 +12,7 @@ import pytest
 from mnemolog.domain.ports.queries import Filter, PageEnd, Talk
 from mnemolog.projections.queries import StoreQueries
 from tests import wishes
+from tests.effort import scale_examples
 from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
@@ -40,7 +41,7 @@ def paged(queries: StoreQueries, wanted: Filter, limit: int) -> list[Talk]:
 
 
 @pytest.mark.parametrize("partitions", [1, 4])
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(scale_examples(6)))
 def test_the_list_is_that_of_all_messages(seed: int, partitions: int) -> None:
     """Whether conversations lie together or mingle, with deleted messages, for one agent or all."""
     draws = random.Random(seed)

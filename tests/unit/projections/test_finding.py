@@ -50,9 +50,10 @@ class Memories:
         self.search = ScopedSearch(self.store, self.vectors, Angles(), self.wait_indexed, wait=wait)
 
     async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
-        """Tell at once how far the index is."""
-        del seconds
-        return (await self.vectors.checkpoint(partition) or 0) >= offset
+        """Wait in vain if the index is behind: nothing indexes here."""
+        reached = (await self.vectors.checkpoint(partition) or 0) >= offset
+        await asyncio.sleep(0 if reached else seconds)
+        return reached
 
     async def add(self, text: str, scope: Scope = SCOPE, *, indexed: bool = True, **metadata: Any) -> None:
         """Keep a memory."""
@@ -169,7 +170,7 @@ def test_an_answer_tells_how_many_memories_are_not_indexed_yet() -> None:
     """Words find them meanwhile; a strict question is refused instead."""
 
     async def story() -> None:
-        memories = Memories(wait=1)
+        memories = Memories(wait=0.1)
         await memories.add("10 indexed")
         await memories.add("20 other", indexed=False)
         await memories.add("30 fresh", indexed=False)
@@ -237,7 +238,7 @@ def test_a_memory_added_during_a_strict_search_does_not_fail_it(monkeypatch: pyt
     """The index has the earlier one ahead of its checkpoint, so it is looked up before and after the ranking."""
 
     async def story() -> None:
-        memories = Memories(wait=1)
+        memories = Memories(wait=0.1)
         await memories.add("10 earlier", indexed=False)
         (identifier,), (vector,) = memories.texts, Angles().embed(["10"])
         await memories.vectors.apply(0, [Point(identifier, 0, SCOPE, vector)], [], 0)

@@ -79,8 +79,9 @@ class Bench:
     ) -> list[str]:
         """Search at an angle to the x axis, else along it; return the ids found."""
 
-        async def indexed(partition: int, offset: int, _: float) -> bool:
+        async def indexed(partition: int, offset: int, seconds: float) -> bool:
             self.waits.append((partition, offset))
+            await asyncio.sleep(seconds if self.at < offset else 0)
             return self.at >= offset
 
         made = ScopedSearch(self.store, self.vectors, Directions(), indexed, wait=wait)

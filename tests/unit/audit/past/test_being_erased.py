@@ -30,7 +30,13 @@ from tests.wishes import (
 )
 
 pytestmark = pytest.mark.unit
+LIMIT = 50
 SECRET = "her diagnosis"
+
+
+@pytest.fixture(autouse=True)
+def _small_limit(monkeypatch):
+    monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", LIMIT)
 
 
 def owner(line: Pipeline) -> dict[str, str]:
@@ -46,7 +52,7 @@ def owner(line: Pipeline) -> dict[str, str]:
 def memory(line: Pipeline) -> dict[str, str]:
     """Erase a memory of more facts than one command takes."""
     identifier = line.say(add_memory(SECRET))
-    for n in range(501):
+    for n in range(LIMIT + 1):
         line.say(update_memory(identifier, content=f"{SECRET} {n}"))
     line.say(erase("memory", identifier))
     return {"stream": identifier}
@@ -57,7 +63,7 @@ def session(line: Pipeline) -> dict[str, str]:
     space = line.say(create_space())
     identifier = line.say(create_session(space, description=SECRET))
     for _ in range(6):
-        line.say(append_events(space, identifier, *[event(SECRET)] * 100))
+        line.say(append_events(space, identifier, *[event(SECRET)] * (LIMIT // 5)))
     line.say(erase("session", identifier))
     return {"stream": identifier}
 

@@ -53,18 +53,16 @@ def test_what_happens_meanwhile_is_no_difference(tmp_path: Path, erasing: bool) 
     asyncio.run(told())
 
 
-@pytest.mark.parametrize("save_at", [0, 12])
-def test_a_state_that_is_saved_on_the_way_derives_the_same(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, save_at: int
-) -> None:
+def test_a_state_that_is_saved_on_the_way_derives_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever is still in memory, and whatever in the snapshot, when a command is decided again."""
     path = tmp_path / "m.db"
     scenes.make(path, 12, 600)
     whole, _ = scenes.verify(path)
-    monkeypatch.setattr(rederivation, "_SAVE_AT", save_at)
-    saved, _ = scenes.verify(
-        path, state=lambda: State(SqliteSnapshot(sqlite3.connect(":memory:", isolation_level=None), Rules()))
-    )
     assert whole.found == Differences()
     assert whole.derived > 50
-    assert saved == whole
+    for save_at in (0, 12):
+        monkeypatch.setattr(rederivation, "_SAVE_AT", save_at)
+        saved, _ = scenes.verify(
+            path, state=lambda: State(SqliteSnapshot(sqlite3.connect(":memory:", isolation_level=None), Rules()))
+        )
+        assert saved == whole, save_at

@@ -59,27 +59,6 @@ def own(file: Path) -> Path:
     return Path(shutil.copyfile(whole, file))
 
 
-FAST = """
-import sys
-from pathlib import Path
-from mnemolog.runtime.settings.settings import Settings
-from mnemolog.runtime.search.model import load_embedder
-embedder = load_embedder(Settings(models=sys.argv[1]))
-print(embedder.model, len(embedder.embed(["no torch"])[0]))
-assert not {"torch", "transformers", "sentence_transformers"} & set(sys.modules), "none of it is needed"
-"""
-
-
-def test_the_default_model_needs_no_torch(tmp_path: Path) -> None:
-    """It is prepared, loaded and used without torch, transformers and the like, from the first start on."""
-    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-    done = subprocess.run(
-        [sys.executable, "-c", FAST, str(tmp_path)], capture_output=True, text=True, env=environment, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    assert done.stdout.split() == ["all-MiniLM-L6-v2@0.1.0", "384"]
-
-
 @pytest.mark.parametrize("path", ["onnx", "torch"])
 def test_similarities_and_ranks_are_those_of_sentence_transformers(
     pytorch: None, path: str, exported: Path, tmp_path: Path
@@ -217,7 +196,8 @@ TWO = """
 import sys
 from pathlib import Path
 from mnemolog.projections.embedding import minilm
-from mnemolog.projections.embedding.prepared_models import prepare
+from mnemolog.runtime.search.model import load_embedder
+from mnemolog.runtime.settings.settings import Settings
 models, mark = map(Path, sys.argv[1:])
 write = minilm.write
 
@@ -227,18 +207,20 @@ def marked(*arguments):
     write(*arguments)
 
 minilm.write = marked
-print(prepare("all-MiniLM-L6-v2", models).model)
+embedder = load_embedder(Settings(models=str(models)))
+print(embedder.model, len(embedder.embed(["no torch"])[0]))
+assert not {"torch", "transformers", "sentence_transformers"} & set(sys.modules), "none of it is needed"
 """
 
 
-def test_of_two_processes_one_prepares_and_both_have_it(tmp_path: Path) -> None:
+def test_of_two_processes_one_prepares_and_neither_needs_torch(tmp_path: Path) -> None:
     """They may start at the same moment: the second waits, and takes what the first has made."""
     command = [sys.executable, "-c", TWO, str(tmp_path / "models"), str(tmp_path / "mark")]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     both = [subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) for _ in range(2)]
     said = {process.communicate()[0].strip() for process in both}
     assert [process.returncode for process in both] == [0, 0]
-    assert said == {"all-MiniLM-L6-v2@0.1.0"}
+    assert said == {"all-MiniLM-L6-v2@0.1.0 384"}
     assert (tmp_path / "mark").read_text() == "made\n"
 
 

@@ -17,6 +17,7 @@ from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore
 from mnemolog.projections.views import keys
 from mnemolog.projections.words.owners import Words
 from tests.doubles.store import MemoryStore
+from tests.effort import scale_examples
 
 pytestmark = pytest.mark.unit
 
@@ -83,7 +84,7 @@ async def said(words: Words, query: str) -> dict[str, tuple[float, bool]]:
     }
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scale_examples(3)))
 def test_what_is_kept_of_texts_answers_as_if_it_were_read_anew(seed: int) -> None:
     """To the last bit, however the texts came, changed and went."""
 

@@ -12,6 +12,7 @@ from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.runtime.embedded import backup
 from tests import wishes
+from tests.files import find_files
 from tests.unit.runtime.command_line import Run, bring, cut_short, facts
 
 pytestmark = pytest.mark.unit
@@ -41,7 +42,7 @@ def ids(data: Path, kind: str) -> list[str]:
 
 def files_with(folder: Path, text: str) -> list[str]:
     """Return the files under a folder that hold a text."""
-    return [path.name for path in folder.rglob("*") if path.is_file() and text.encode() in path.read_bytes()]
+    return sorted(find_files(folder, text.encode()))
 
 
 @pytest.fixture

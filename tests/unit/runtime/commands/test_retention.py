@@ -10,6 +10,7 @@ import pytest
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased
 from tests import wishes
+from tests.files import read_files
 from tests.unit.runtime.command_line import Run, bring, cut_short, facts, made
 
 pytestmark = pytest.mark.unit
@@ -23,7 +24,7 @@ def kinds(data: Path) -> list[str]:
 
 def bytes_in(data: Path) -> bytes:
     """Return all that lies in the files of a folder."""
-    return b"".join(path.read_bytes() for path in data.rglob("*") if path.is_file())
+    return b"".join(raw for _, raw in read_files(data))
 
 
 @pytest.fixture

@@ -3,6 +3,7 @@
 import pytest
 
 from mnemolog import Memory
+from tests.files import find_files
 from tests.unit.runtime.command_line import made
 
 pytestmark = pytest.mark.unit
@@ -25,5 +26,5 @@ def test_a_name_that_would_outlive_a_person_is_refused(run, data):
     for options in (["Ann-laptop"], ["laptop of Maria Lopez"], ["li-wei-laptop"], ["laptop", "--user", "newcomer"]):
         refused = run("tokens", "create", "--name", *options)
         assert (refused.code, "stays in the log" in refused.err) == (2, True)
-    assert not [path for path in data.rglob("*") if path.is_file() and b"laptop" in path.read_bytes()]
+    assert not find_files(data, b"laptop")
     assert run("tokens", "create", "--name", "an-annual-planner").code == 0

@@ -22,6 +22,7 @@ from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser, U
 from mnemolog.service.read_counter import Recorder
 from tests import wishes
 from tests.doubles.usage import MemoryUsage
+from tests.files import find_files
 from tests.given import NOON
 from tests.unit.pipeline import Pipeline
 from tests.unit.runtime.command_line import Run, bring, facts, made
@@ -126,8 +127,7 @@ def test_guarantee_7_an_owner_takes_his_usage_records_with_him(data: Path, run: 
     assert would == {"memories": 1, "messages": 0, "usage records": 1}
     assert run("erase", "owner", "bot", name, "--tenant", "acme").code == 0
     assert [row["scope"]["invoker"] for row in shown(run)] == ["bob"]
-    for path in data.rglob("*"):
-        assert not path.is_file() or name.encode() not in path.read_bytes(), path
+    assert not find_files(data, name.encode())
 
 
 def test_guarantee_7_a_session_and_a_space_take_theirs(data: Path, run: Run) -> None:

@@ -23,6 +23,7 @@ from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.embedded import scrubbing
 from mnemolog.runtime.process.watermark import Watermark
 from mnemolog.runtime.search import index_thread
 from mnemolog.runtime.search.index_thread import Begun, IndexLag, IndexThread, index_in, kept_in
@@ -134,6 +135,7 @@ def test_an_index_whose_engine_has_failed_is_opened_again(
 ) -> None:
     """It is told; what was written and what came since is found, and what was erased is pushed out after all."""
     monkeypatch.setattr(vectors_edge, "_SCRUB_SECONDS", 0.0)
+    monkeypatch.setattr(scrubbing, "_PATIENCE", 0.0)  # commands would wait for the index to be closed
     soiled = data / "vectors" / "soiled"
     one, two = kept(run, data), kept(run, data)
     some = begin()

@@ -19,6 +19,7 @@ from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors.indexer import Indexer
 from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.embedded import scrubbing
 from mnemolog.runtime.embedded.deployment import DataFolder
 from mnemolog.runtime.process import pool
 from mnemolog.runtime.search.index_thread import index_in
@@ -242,6 +243,7 @@ def test_an_index_that_a_server_has_open_is_left_alone(
 ) -> None:
     """It is said, and is no difference; the server goes on to write, erase, flush and search as if nobody had asked."""
     monkeypatch.setattr(vectors_edge, "_SCRUB_SECONDS", 0.0)
+    monkeypatch.setattr(scrubbing, "_PATIENCE", 0.0)  # commands would wait for the index to be closed
     vectors = index_in(Folder(data), HashingEmbedder())
     assert isinstance(vectors, EdgeVectors)
     left = set(memories)
