@@ -57,7 +57,7 @@ test-all: $(MODELS) ## Run both
 	@$(PYTEST) tests --hypothesis-profile=thorough $(ARGS)
 
 test-containers: $(MODELS) ## Run all tests of servers, with Kafka, Redis and Qdrant in Docker; fails if one cannot be had
-	@MNEMOLOG_TEST_CONTAINERS=1 $(PYTEST) tests/contract tests/system tests/sdk $(ARGS)
+	@MNEMOLOG_TEST_CONTAINERS=1 $(PYTEST) tests/contract tests/system tests/sdk --hypothesis-profile=thorough $(ARGS)
 
 simulate: $(READY) ## Live 20,000 simulated worlds of crashes, zombies, erasures (ARGS="--seed 17" for one)
 	@$(PY) -m pytest tests/simulation --quiet --runs 20000 $(ARGS)

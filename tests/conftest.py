@@ -15,12 +15,13 @@ from hypothesis import HealthCheck, settings
 
 from deploy.stack.kafka import JAVA_OPTIONS
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
-from mnemolog.runtime.process.server_process import run
+from mnemolog.runtime.process.setup import silence
 from tests import brokers, containers
 from tests.secured import Secured, started
 
 JAVA_OPTIONS.append("-XX:TieredStopAtLevel=1")  # a test's broker ends before the optimising compiler pays off
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin in each of the hundreds of processes that start
+silence()  # some tests import ONNX Runtime themselves
 os.environ["LANGUAGE"] = "C"  # or argparse looks for translations on disk, for each of its texts
 settings.register_profile("thorough", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("quick", settings.get_profile("thorough"), max_examples=25)
@@ -44,8 +45,10 @@ def pytorch() -> None:
 @pytest.fixture(scope="session")
 def exported_models(pytestconfig: pytest.Config) -> Path:
     """Return the folder with the export of the default model, which is made by the first run that needs it."""
+    from mnemolog.projections.embedding.prepared_models import prepare
+
     models = pytestconfig.cache.mkdir("models")
-    run("models", "export", "--model", DEFAULT_MODEL, "--models", str(models))  # whatever a test's variables say
+    prepare(DEFAULT_MODEL, models)
     return models
 
 

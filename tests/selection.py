@@ -14,6 +14,7 @@ import random
 import re
 import time
 from collections import Counter
+from pathlib import Path
 
 import pytest
 
@@ -56,6 +57,12 @@ def pytest_configure(config: pytest.Config) -> None:
     """Note when the run began."""
     config.stash[_BEGUN] = time.monotonic()
     config.option.loadscopereorder = False  # or xdist would order the groups by their size
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import the system tests only to deselect them; `--essential` looks whether its own are there."""
+    quick = config.getoption("markexpr") == "not slow" and not config.getoption("--essential")
+    return True if quick and collection_path == config.rootpath / "tests" / "system" else None
 
 
 @pytest.hookimpl(tryfirst=True)

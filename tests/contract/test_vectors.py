@@ -522,12 +522,19 @@ def test_a_removal_cut_off_by_a_crash_is_finished_at_open(tmp_path: Path, monkey
     asyncio.run(second.close())
 
 
-WRITER = """
-import asyncio, sys
-from tests.contract.test_vectors import identifier, point, reopened
+WRITER = f"""
+import asyncio, sys, uuid
 from pathlib import Path
+from mnemolog.domain.ports.storage import Point, Scope
+from mnemolog.projections.edge_index.index import EdgeVectors
 
-made = reopened(Path(sys.argv[1]))
+def identifier(n):
+    return str(uuid.UUID(int={uuid.UUID(identifier(0)).int} | n))
+
+def point(n, version):
+    return Point(identifier(n), version, {SCOPE!r}, [n + 1.0] + [1.0] * {DIMENSION - 1})
+
+made = EdgeVectors.open(Path(sys.argv[1]), model={MODEL!r}, dimension={DIMENSION})
 for batch in range(100_000):
     first = batch * 10
     gone = [identifier(first - 10)] if batch % 3 == 1 else []

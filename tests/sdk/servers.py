@@ -21,6 +21,7 @@ import pytest
 from mnemolog.cli.main import main
 from mnemolog.runtime.process.server_process import ServerProcess
 from tests.brokers import Kafka
+from tests.effort import scale_examples
 from tests.sdk.front import front
 
 _PARTITIONS = 4
@@ -98,7 +99,10 @@ class Embedded:
 
 
 class Distributed:
-    """The distributed runtime: four partitions, two workers that have every role, two gateways behind one address."""
+    """The distributed runtime: four partitions, two workers that have every role, two gateways behind one address.
+
+    Without the profile `thorough`, one of each.
+    """
 
     def __init__(self, base: Path, models: Path, kafka: Kafka, settings: Mapping[str, Any]) -> None:
         """Take the folder to keep all data in, that of exported models, Kafka, and how the other servers are reached.
@@ -112,7 +116,7 @@ class Distributed:
 
     @contextlib.contextmanager
     def serve(self, *options: str, **settings: str) -> Iterator[Server]:
-        """Start a deployment, wait until both gateways are ready, and stop it at the end."""
+        """Start a deployment, wait until its gateways are ready, and stop it at the end."""
         topics = self._kafka.topics(_PARTITIONS)
         folder = self._base / topics.prefix
         folder.mkdir()
@@ -134,10 +138,10 @@ class Distributed:
                 patch.delenv(name)
             for name, value in {"models": str(self._models), **settings}.items():
                 patch.setenv(f"MNEMOLOG_{name.upper()}", value)
-            for number in range(2):
+            for number in range(scale_examples(2)):
                 stack.callback(_ended, _worker(folder / f"worker-{number}", *where))
             gateways = []
-            for number in range(2):
+            for number in range(scale_examples(2)):
                 (folder / f"gateway-{number}").mkdir()
                 gateways.append(ServerProcess(folder / f"gateway-{number}" / "data", *where, *options))
                 stack.callback(gateways[-1].stop)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import re
+import runpy
 from pathlib import Path
 
 import pytest
 
 from mnemolog import Memory
-from tests.examples import run_example
 
 pytestmark = pytest.mark.unit
 PAGE = Path(__file__).parents[3] / "docs" / "client.md"
@@ -50,11 +50,17 @@ def test_the_memory_of_a_web_application_is_opened_before_its_loop(tmp_path, mon
         assert [entry.text for entry in memory.list(user="ann")] == ["Ann drinks tea."]
 
 
-def test_the_example_of_an_import_runs_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_example_of_an_import_runs_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
     """The second time nothing is new, and the same is found."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-    where = ("examples/conversations.json", "--user", "ann", "--memory", str(tmp_path / "data"))
-    first, second = (run_example("import_conversations.py", *where).splitlines() for _ in range(2))
+    monkeypatch.chdir(PAGE.parents[1] / "examples")
+    main = runpy.run_path("import_conversations.py")["main"]
+
+    def run_example():
+        assert main(["conversations.json", "--user", "ann", "--memory", str(tmp_path / "data")]) == 0
+        return capsys.readouterr().out.splitlines()
+
+    first, second = run_example(), run_example()
     assert first[0] == "2 conversations, 5 messages, 5 new"
     assert second == ["2 conversations, 5 messages, 0 new", *first[1:]]
     assert len(first) == 2

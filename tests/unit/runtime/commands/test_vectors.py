@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -44,6 +45,11 @@ def ids(run: Run, data: Path, exported_models: Path, monkeypatch: pytest.MonkeyP
     return [record.headers["ce_subject"].removeprefix("memory/") for record in facts(data)[: len(TEXTS)]]
 
 
+@cache
+def load_once(model: str, models: Path):
+    return load_embedder(Settings(model=model, models=str(models)))
+
+
 def started(data: Path, model: str, models: Path) -> tuple[int, int, list[str]]:
     """Start on the folder as a server would.
 
@@ -53,7 +59,7 @@ def started(data: Path, model: str, models: Path) -> tuple[int, int, list[str]]:
     async def start() -> tuple[int, int, list[str]]:
         folder = Folder(data)
         log, store = folder.log(), SqliteStore(folder.connection)
-        embedder = load_embedder(Settings(model=model, models=str(models)))
+        embedder = load_once(model, models)
         index = index_in(folder, embedder)
         begun = await index.checkpoint(0) or 0
         indexer = Indexer(log, store, index, embedder)
@@ -94,7 +100,7 @@ def test_a_server_goes_on_with_the_old_one_meanwhile(
     assert said.code == 0, said.err
     assert "a server has the old index open" in said.err
     with pytest.raises(Unavailable, match="open in another process"):
-        index_in(Folder(data), load_embedder(Settings(models=str(exported_models))))
+        index_in(Folder(data), load_once(DEFAULT_MODEL, exported_models))
     assert asyncio.run(held.count()) == len(TEXTS)
     asyncio.run(held.close())
     assert started(data, DEFAULT_MODEL, exported_models)[1] == len(TEXTS)
