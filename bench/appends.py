@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from bench.core import bare_commits
-from bench.line import Line, latencies, middle, rate
+from bench.line import Line, find_percentile, latencies, rate
 from mnemolog.runtime.process.server_process import ServerProcess, run_json
 
 _ROUNDS = 500
@@ -52,10 +52,10 @@ def _measure(line: Line, pid: int) -> dict[str, float]:
     together = rate([line.again() for _ in range(_CLIENTS)], one, _TOGETHER)
     together_cpu = cpu_seconds(pid) - cpu
     return {
-        "one client, first events, p50 ms": middle(early),
-        "one client, first events, p99 ms": middle(early, 0.99),
-        "one client, after 20,000 events, p50 ms": middle(late),
-        "one client, after 20,000 events, p99 ms": middle(late, 0.99),
+        "one client, first events, p50 ms": find_percentile(early),
+        "one client, first events, p99 ms": find_percentile(early, 0.99),
+        "one client, after 20,000 events, p50 ms": find_percentile(late),
+        "one client, after 20,000 events, p99 ms": find_percentile(late, 0.99),
         "events per second, batches of 200": round(batched),
         f"appends per second, {_CLIENTS} clients": round(together),
         "server's CPU per event, batches of 200, µs": round(batch_cpu / _BATCHES / 200 * 1e6),
@@ -67,9 +67,9 @@ def _references(line: Line, path: Path) -> dict[str, float]:
     nothing = line.request("GET", "/health/live")
     commits = bare_commits(path / "bare.db")
     return {
-        "reference: bare durable SQLite commit, p50 ms": middle(commits),
-        "reference: bare durable SQLite commit, p99 ms": middle(commits, 0.99),
-        "reference: HTTP request that does nothing, p50 ms": middle(latencies(line, nothing, _ROUNDS)),
+        "reference: bare durable SQLite commit, p50 ms": find_percentile(commits),
+        "reference: bare durable SQLite commit, p99 ms": find_percentile(commits, 0.99),
+        "reference: HTTP request that does nothing, p50 ms": find_percentile(latencies(line, nothing, _ROUNDS)),
         f"reference: such requests per second, {_CLIENTS} clients": round(
             rate([line.again() for _ in range(_CLIENTS)], nothing, _TOGETHER)
         ),

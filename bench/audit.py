@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import Any
 
 from bench.core import record_of
-from mnemolog.audit.log_reader import About, Differences, Facts, pages
+from mnemolog.audit.log_reader import AuditSubject, Differences, Facts, pages
 from mnemolog.audit.past.state_at import Moment, replay_state
-from mnemolog.audit.transfer.copying import bring_in
+from mnemolog.audit.transfer.copying import import_facts
 from mnemolog.audit.transfer.export import ExportManifest, export
-from mnemolog.audit.verification.chain_walk import Walk
+from mnemolog.audit.verification.chain_walk import ChainCheck
 from mnemolog.audit.verification.partition import Check, verify_partition
 from mnemolog.audit.verification.rederivation import candidates
 from mnemolog.cli.audit.verify import start_verifiers
@@ -59,14 +59,14 @@ _TEXT = "The user prefers dark mode and metric units, and would rather not be ca
 
 def audit(path: Path, facts: int = FACTS) -> dict[str, float]:
     """Return figures per second."""
-    return asyncio.run(_measured(path, facts))
+    return asyncio.run(_measure_folder(path, facts))
 
 
-async def _measured(path: Path, wanted: int) -> dict[str, float]:
+async def _measure_folder(path: Path, wanted: int) -> dict[str, float]:
     folder = Folder(path / "here")
-    await _filled(folder, wanted)
+    await _fill_folder(folder, wanted)
     log, views = folder.log(), folder.connection()
-    walk = Walk(0, 1, Differences())
+    walk = ChainCheck(0, 1, Differences())
 
     async def walked() -> None:
         async for page in pages(log, 0):
@@ -91,12 +91,12 @@ async def _measured(path: Path, wanted: int) -> dict[str, float]:
         await whole()
     at_once = time.perf_counter() - begun
     middle = Moment(position=Position(0, walk.position.offset // 2))
-    replaying = await _seconds(lambda: replay_state(log, 1, About(tenant="bench"), middle, project))
+    replaying = await _seconds(lambda: replay_state(log, 1, AuditSubject(tenant="bench"), middle, project))
     out, there = path / "out", Folder(path / "there")
     out.mkdir()
     exporting = await _seconds(lambda: export(log, 1, out, ExportManifest("now", {})))
     new = there.log()
-    importing = await _seconds(lambda: bring_in(new, 1, out))
+    importing = await _seconds(lambda: import_facts(new, 1, out))
     for one in (new, log):
         await one.close()
     views.close()
@@ -128,7 +128,7 @@ async def _read(log: Facts) -> None:
         pass
 
 
-async def _filled(folder: Folder, wanted: int) -> None:
+async def _fill_folder(folder: Folder, wanted: int) -> None:
     """Fill a folder: a third events in batches, a third memories, a third changes of them."""
     log, connection = folder.log(), folder.connection()
     store, rules = SqliteStore(folder.connection), Rules()

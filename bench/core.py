@@ -80,12 +80,14 @@ async def _measure(folder: Folder) -> dict[str, float]:
         "single-event commands sequenced per second": round(_COMMANDS / single),
         "events sequenced per second, batches of 200": round(_BATCHES * 200 / batched),
         "facts projected per second": round(_COMMANDS / projected),
-        "fixed work of a single-event command (read, check, spell, hash), µs": round(fixed_work(target, event), 1),
+        "fixed work of a single-event command (read, check, spell, hash), µs": round(
+            measure_format_cost(target, event), 1
+        ),
         "bare durable SQLite commits per second": round(1e3 * _COMMITS / sum(bare_commits(folder.path / "bare.db"))),
     }
 
 
-def fixed_work(target: SessionTarget, event: NewEvent) -> float:
+def measure_format_cost(target: SessionTarget, event: NewEvent) -> float:
     """Return the µs per command that the format itself costs, without state, decisions and log.
 
     That is: decode and check the command, encode its part and the fact's value, and compute salt, digest, commitment,

@@ -40,11 +40,11 @@ class Batch(NamedTuple):
     vectors: NDArray[np.float32]
 
 
-class Filling:
+class FolderFiller:
     """An open folder that takes commands."""
 
     def __init__(self, log: SqliteLog, sequencing: SequencerLoop, projector: Projector) -> None:
-        """Use `filling` instead."""
+        """Use `open_filler` instead."""
         self.log = log
         self._sequencing = sequencing
         self._projector = projector
@@ -61,14 +61,14 @@ class Filling:
 
 
 @asynccontextmanager
-async def filling(folder: Folder) -> AsyncIterator[Filling]:
+async def open_filler(folder: Folder) -> AsyncIterator[FolderFiller]:
     """Open a folder to be filled; leave it as a server does that has ended."""
     log, connection = folder.log(), folder.connection()
     log._durable.execute("PRAGMA synchronous=OFF")  # noqa: SLF001 -- filling is not what is measured
     store, rules = SqliteStore(folder.connection), Rules()
     sequencing = SequencerLoop(log, lambda: SqliteSnapshot(connection, rules), rules)
     await sequencing.start()
-    yield Filling(log, sequencing, Projector(log, store))
+    yield FolderFiller(log, sequencing, Projector(log, store))
     sequencing.save()
     await store.close()
     connection.close()
@@ -95,7 +95,7 @@ def make_batches(embedder: Embedder, size: int, name_person: Callable[[int], str
 
 async def fill_memories(folder: Folder, embedder: Embedder, batches: Iterable[Batch]) -> None:
     """Store and index memories as a server would."""
-    async with filling(folder) as filled:
+    async with open_filler(folder) as filled:
         index = EdgeVectors.open(folder.vectors, model=embedder.model, dimension=embedder.dimension)
         for users, texts, vectors in batches:
             parts = [NewMemory(content=text, metadata={"topic": n % _TOPICS}) for n, text in enumerate(texts)]

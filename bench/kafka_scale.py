@@ -70,9 +70,9 @@ def kafka_scale(folder: Path, facts: int = _FACTS) -> dict[str, float]:
     try:
         for workers in (1, 2, 4):
             (folder / f"spread-{workers}").mkdir()
-            rate = asyncio.run(_spread(kafka.topics(workers), redis, folder / f"spread-{workers}"))
+            rate = asyncio.run(_measure_sequencers(kafka.topics(workers), redis, folder / f"spread-{workers}"))
             figures[f"commands sequenced per second, {workers} partitions and workers"] = rate
-        figures |= asyncio.run(_rebuilt(kafka.topics(4), redis))
+        figures |= asyncio.run(_measure_rebuild(kafka.topics(4), redis))
         (folder / "gateway").mkdir()
         with Deployment(kafka, redis, folder / "gateway", ("sequencer", "projector")) as deployment:
             figures |= _writes(deployment.gateways[0].url)
@@ -90,7 +90,7 @@ def main() -> None:
         print(json.dumps(kafka_scale(Path(base), *(int(facts) for facts in sys.argv[1:2])), indent=2))
 
 
-async def _spread(cluster: Cluster, redis: RedisServer, folder: Path) -> float:
+async def _measure_sequencers(cluster: Cluster, redis: RedisServer, folder: Path) -> float:
     """Start a sequencer for each partition, send commands to all, and measure the time until all outcomes are there."""
     log = KafkaLog(cluster)
     await log.start()
@@ -104,7 +104,7 @@ async def _spread(cluster: Cluster, redis: RedisServer, folder: Path) -> float:
     nodes = [Node("sequencer", folder / f"{n}", settings) for n in range(cluster.partitions)]
     for node in nodes:
         node.start()
-    _shared_out(nodes)
+    _wait_for_assignment(nodes)
     begun = time.perf_counter()
     for partition, records in enumerate(commands):
         for first in range(0, len(records), BATCH):
@@ -123,13 +123,13 @@ async def _spread(cluster: Cluster, redis: RedisServer, folder: Path) -> float:
     return _COMMANDS / took
 
 
-def _shared_out(nodes: Sequence[Node]) -> None:
+def _wait_for_assignment(nodes: Sequence[Node]) -> None:
     """Wait until each process has a partition, because the group's assignment is not to be measured."""
     while not all(len(node.partitions() or ()) == 1 for node in nodes):
         time.sleep(_LOOK)
 
 
-async def _rebuilt(cluster: Cluster, redis: RedisServer) -> dict[str, float]:
+async def _measure_rebuild(cluster: Cluster, redis: RedisServer) -> dict[str, float]:
     """Fill views in Redis from several partitions, with one process and with one per core."""
     log, rules = KafkaLog(cluster), Rules()
     await log.start()
@@ -180,10 +180,10 @@ def _writes(url: str) -> dict[str, float]:
         body = {"agentID": f"a{number % 50}", "invokerID": "i", "content": f"memory {number}"}
         return line.request("POST", "/v1/memories", body)
 
-    early = _steadily(line, write, _EARLY)
-    _steadily(line, write, _WARM)
-    bare = _steadily(line, lambda _: line.request("GET", "/health/live"), _EARLY)
-    written = _steadily(line, write, _WRITES)
+    early = _send_at_rate(line, write, _EARLY)
+    _send_at_rate(line, write, _WARM)
+    bare = _send_at_rate(line, lambda _: line.request("GET", "/health/live"), _EARLY)
+    written = _send_at_rate(line, write, _WRITES)
     found: dict[str, float] = {}
     for what, took in (
         (f"write to readable at {_PER_SECOND}/s", written),
@@ -194,7 +194,7 @@ def _writes(url: str) -> dict[str, float]:
     return found
 
 
-def _steadily(line: Line, prepared: Callable[[int], bytes], count: int) -> list[float]:
+def _send_at_rate(line: Line, prepared: Callable[[int], bytes], count: int) -> list[float]:
     """Send requests at fixed times over several connections; return the ms from the planned time to the response."""
     took: list[float] = []
     begun = time.perf_counter()

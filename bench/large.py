@@ -16,8 +16,8 @@ from pathlib import Path
 from urllib.parse import quote
 
 from bench.core import bare_commits, record_of, resident
-from bench.filling import filling
-from bench.line import Line, latencies, middle
+from bench.filling import open_filler
+from bench.line import Line, find_percentile, latencies
 from mnemolog.domain.aggregates.memory import AddMemory, NewMemory, Owner
 from mnemolog.domain.aggregates.session_commands import (
     AppendEvents,
@@ -54,9 +54,9 @@ def large(path: Path, facts: int = FACTS) -> dict[str, float]:
     asyncio.run(_fill(folder, facts))
     filled = time.perf_counter() - start
     state = _state(folder)
-    empty = _started(path.with_name("empty"))
+    empty = _start_server(path.with_name("empty"))
     empty[0].stop()
-    server, taking = _started(path)
+    server, taking = _start_server(path)
     try:
         made = run_json("clients", "create", "--tenant", _TENANT, "--data", str(path))
         server.wait_ready(600)
@@ -72,13 +72,13 @@ def large(path: Path, facts: int = FACTS) -> dict[str, float]:
             **state,
             "server's resident memory, MiB": resident(server.pid),
             "log, views and state on disk, bytes a fact": round(folder.database.stat().st_size / facts),
-            "reference: bare durable SQLite commit, p50 ms": middle(bare_commits(path / "bare.db")),
+            "reference: bare durable SQLite commit, p50 ms": find_percentile(bare_commits(path / "bare.db")),
         }
     finally:
         server.stop()
 
 
-def _started(path: Path) -> tuple[ServerProcess, float]:
+def _start_server(path: Path) -> tuple[ServerProcess, float]:
     """Start a server; return it and the seconds until it accepted requests."""
     start = time.perf_counter()
     server = ServerProcess(path)
@@ -87,7 +87,7 @@ def _started(path: Path) -> tuple[ServerProcess, float]:
 
 def _reads(line: Line) -> dict[str, float]:
     def asked(query: str) -> float:
-        return middle(latencies(line, line.request("GET", f"/v1/memories{query}"), _ROUNDS))
+        return find_percentile(latencies(line, line.request("GET", f"/v1/memories{query}"), _ROUNDS))
 
     owned = {n: f"agentID eq 'a' and invokerID eq 'owner of {n}'" for n in (MEMORIES, FEWER)}
     some = quote(f"{owned[FEWER]} and contains(content,'number 77')")
@@ -98,14 +98,14 @@ def _reads(line: Line) -> dict[str, float]:
         ),
         f"count of {MEMORIES:,}, p50 ms": asked(f"?$top=0&$count=true&$filter={quote(owned[MEMORIES])}"),
         f"`contains` over {FEWER:,}, p50 ms": asked(f"?$top=50&$filter={some}"),
-        "reference: HTTP request that does nothing, p50 ms": middle(
+        "reference: HTTP request that does nothing, p50 ms": find_percentile(
             latencies(line, line.request("GET", "/health/live"), _ROUNDS)
         ),
     }
 
 
 async def _fill(folder: Folder, facts: int) -> None:
-    async with filling(folder) as filled:
+    async with open_filler(folder) as filled:
 
         async def made(command: Command) -> str:
             return (await filled.decided(command))[-1].headers["ce_subject"]
@@ -135,10 +135,13 @@ def _state(folder: Folder) -> dict[str, float]:
     database = folder.connection()
     (stream,) = database.execute("SELECT avg(length(name) + length(row)) FROM state_streams").fetchone()
     database.close()
-    return {"sequencer's state, bytes a stream": round(stream), "sequencer's state in memory, bytes an event": _held()}
+    return {
+        "sequencer's state, bytes a stream": round(stream),
+        "sequencer's state in memory, bytes an event": _measure_state_bytes(),
+    }
 
 
-def _held() -> float:
+def _measure_state_bytes() -> float:
     """Return how many bytes of memory the state needs for each of 20,000 events that are in its snapshot already."""
     database = sqlite3.connect(":memory:", isolation_level=None)
     state = State(SqliteSnapshot(database, Rules()))

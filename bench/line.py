@@ -108,6 +108,6 @@ def rate(lines: Sequence[Line], prepared: bytes, total: int) -> float:
     return total / took
 
 
-def middle(found: Sequence[float], share: float = 0.5) -> float:
+def find_percentile(found: Sequence[float], share: float = 0.5) -> float:
     """Return a percentile of sorted figures."""
     return round(found[min(len(found) - 1, int(len(found) * share))], 2)

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from bench.core import resident
-from bench.filling import AGENT, TENANT, filling, sentences
+from bench.filling import AGENT, TENANT, open_filler, sentences
 from mnemolog import Memory
 from mnemolog.domain.aggregates.memory import AddMemory, NewMemory, Owner
 from mnemolog.runtime.data_folder import Folder
@@ -55,7 +55,7 @@ def people(path: Path) -> dict[str, float]:
         server.wait_ready()
         found["restart until searches are answered, s"] = round(time.perf_counter() - start, 2)
         with Memory(server.url, token=token, patience=_PATIENCE) as memory:
-            found |= _asked(memory)
+            found |= _measure_requests(memory)
             found["server's resident memory, MiB"] = resident(server.pid)
             start = time.perf_counter()
             memory.forget(user="ann")
@@ -83,12 +83,12 @@ def _verify(path: Path) -> dict[str, float]:
     }
 
 
-def _asked(memory: Memory) -> dict[str, float]:
+def _measure_requests(memory: Memory) -> dict[str, float]:
     """Measure what people ask for: first about somebody with few memories, then about who has most."""
     others = itertools.count(100)
     return {
-        **_of(memory, "person 7", (MEMORIES - OF_ONE) // PEOPLE),
-        **_of(memory, "ann", OF_ONE),
+        **_measure_person(memory, "person 7", (MEMORIES - OF_ONE) // PEOPLE),
+        **_measure_person(memory, "ann", OF_ONE),
         "first search of another person each time, p50 ms": _p50(
             lambda: memory.search("late train", user=f"person {next(others)}")
         ),
@@ -96,7 +96,7 @@ def _asked(memory: Memory) -> dict[str, float]:
     }
 
 
-def _of(memory: Memory, user: str, many: int) -> dict[str, float]:
+def _measure_person(memory: Memory, user: str, many: int) -> dict[str, float]:
     texts, where = iter(sentences(10 * _ROUNDS, seed=many)), {"topic": 3}
     asked: dict[str, Callable[[], object]] = {
         "search": lambda: memory.search(next(texts), user=user),
@@ -121,7 +121,7 @@ def _p50(ask: Callable[[], object], before: Callable[[], object] = lambda: None)
 
 
 async def _fill(folder: Folder) -> None:
-    async with filling(folder) as filled:
+    async with open_filler(folder) as filled:
         for start in range(0, MEMORIES, _AT_ONCE):
             commands = []
             for number, text in enumerate(sentences(_AT_ONCE, seed=start), start):

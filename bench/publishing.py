@@ -51,7 +51,7 @@ def measure(servers: str, folder: Path, commands: int) -> dict[str, float]:
             where = _session(agent)
         for _ in range(_ROUNDS):
             bare.append(_bare(servers, f"bare-{prefix}memory.commands", commands // _ROUNDS))
-            seconds, sent = _ours(agent, where, len(receipts), commands // _ROUNDS)
+            seconds, sent = _measure_publisher(agent, where, len(receipts), commands // _ROUNDS)
             ours.append(seconds)
             receipts += sent
         with _sequencer(folder):
@@ -59,7 +59,7 @@ def measure(servers: str, folder: Path, commands: int) -> dict[str, float]:
             _check(agent.outcomes(receipts, _WAIT), receipts, 0)
             heard = time.perf_counter() - begun
             begun = time.perf_counter()
-            more = _ours(agent, where, len(receipts), commands // 10)[1]
+            more = _measure_publisher(agent, where, len(receipts), commands // 10)[1]
             _check(agent.outcomes(more, _WAIT), more, len(receipts))
             both = time.perf_counter() - begun
     count = commands // _ROUNDS
@@ -74,17 +74,19 @@ def measure(servers: str, folder: Path, commands: int) -> dict[str, float]:
 
 
 def _session(agent: Publisher) -> Mapping[str, str]:
-    space = _made(agent.outcome(agent.create_space(user="u"), _WAIT))
+    space = _create_subject(agent.outcome(agent.create_space(user="u"), _WAIT))
     session = agent.create_session(user="u", space_id=space, participant="u")
-    return {"user": "u", "space_id": space, "session_id": _made(agent.outcome(session, _WAIT))}
+    return {"user": "u", "space_id": space, "session_id": _create_subject(agent.outcome(session, _WAIT))}
 
 
-def _made(outcome: Outcome) -> str:
+def _create_subject(outcome: Outcome) -> str:
     assert isinstance(outcome.result, Accepted), outcome
     return outcome.result.facts[0].subject
 
 
-def _ours(agent: Publisher, where: Mapping[str, str], start: int, count: int) -> tuple[float, list[Receipt]]:
+def _measure_publisher(
+    agent: Publisher, where: Mapping[str, str], start: int, count: int
+) -> tuple[float, list[Receipt]]:
     begun = time.perf_counter()
     receipts = [agent.append_events(**where, events=_event(start + number)) for number in range(count)]
     agent.flush()
@@ -118,7 +120,7 @@ def _bare(servers: str, topic: str, count: int) -> float:
 def _check(outcomes: list[Outcome], receipts: list[Receipt], start: int) -> None:
     """Assert that each command has its event, numbered in the order of publishing."""
     assert [outcome.command for outcome in outcomes] == [receipt.id for receipt in receipts]
-    assert [_made(outcome) for outcome in outcomes] == [f"event/{start + n}" for n in range(len(receipts))]
+    assert [_create_subject(outcome) for outcome in outcomes] == [f"event/{start + n}" for n in range(len(receipts))]
 
 
 @contextlib.contextmanager

@@ -28,10 +28,10 @@ from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.projections.qdrant_index.client import Collection, connect
 from mnemolog.projections.qdrant_index.index import EXACT_UP_TO, QdrantVectors
-from mnemolog.projections.qdrant_index.recall import recalls
+from mnemolog.projections.qdrant_index.recall import measure_recalls
 from mnemolog.runtime.process import setup
 from mnemolog.runtime.process.server_process import run
-from mnemolog.runtime.search.model import users_models
+from mnemolog.runtime.search.model import locate_model_cache
 
 MEMORIES = 120_000
 _BATCH = 1_000
@@ -46,21 +46,21 @@ def qdrant(_: Path) -> dict[str, float]:
     url = os.environ.get("MNEMOLOG_QDRANT")
     if not url:
         sys.exit("MNEMOLOG_QDRANT must name the Qdrant server to measure, such as http://127.0.0.1:6333")
-    return measured(url)
+    return measure_qdrant(url)
 
 
-def measured(url: str, memories: int = MEMORIES) -> dict[str, float]:
+def measure_qdrant(url: str, memories: int = MEMORIES) -> dict[str, float]:
     """Return times in milliseconds, rates per second, and the share of correct results."""
-    exported = users_models()
+    exported = locate_model_cache()
     run("models", "export", "--models", str(exported), "--model", DEFAULT_MODEL)
     embedder = OnnxEmbedder(folder_for(DEFAULT_MODEL, exported))
     rows = np.asarray(embedder.embed(sentences(memories + _QUERIES, seed=7)))
     where = Collection(f"bench-{uuid.uuid4().hex[:8]}", embedder.model, embedder.dimension)
-    found = asyncio.run(_measured(url, where, rows[:memories], rows[memories:]))
+    found = asyncio.run(_measure_index(url, where, rows[:memories], rows[memories:]))
     return found | {f"reference: bare scan of {memories:,} vectors, p50 ms": scan(memories, embedder.dimension)}
 
 
-async def _measured(
+async def _measure_index(
     url: str, where: Collection, rows: NDArray[np.float32], queries: NDArray[np.float32]
 ) -> dict[str, float]:
     client = connect(url, seconds=300)
@@ -71,7 +71,7 @@ async def _measured(
         points = [Point(str(uuid.uuid4()), 0, _SCOPE, row.tolist()) for row in rows[first : first + _BATCH]]
         await vectors.apply(0, points, [], first + _BATCH)
     filled = time.perf_counter() - begun
-    await _until_indexed(client, where)
+    await _wait_for_index(client, where)
     settled = time.perf_counter() - begun
     found = {
         "memories of one owner": len(rows),
@@ -80,7 +80,7 @@ async def _measured(
         "all of them compared, p50 ms": await _p50(vectors, queries),
         "through the server's index, p50 ms": await _p50(through, queries),
     }
-    (recall,) = await recalls(client, where, scopes=1, samples=_QUERIES)
+    (recall,) = await measure_recalls(client, where, scopes=1, samples=_QUERIES)
     found |= {
         "recall of the first ten, queries near a memory": round(recall.near, 3),
         "recall of the first ten, queries between two": round(recall.between, 3),
@@ -91,7 +91,7 @@ async def _measured(
     return found
 
 
-async def _until_indexed(client: AsyncQdrantClient, where: Collection) -> None:
+async def _wait_for_index(client: AsyncQdrantClient, where: Collection) -> None:
     """Wait until the server has been idle for some seconds, because indexing starts shortly after the last write."""
     deadline, quiet = time.monotonic() + _PATIENCE, 0
     while quiet < _QUIET:
@@ -123,7 +123,7 @@ def main() -> None:
     """Measure and print JSON."""
     setup.set_up()
     url, *size = sys.argv[1:]
-    print(json.dumps(measured(url, *(int(one) for one in size)), indent=2))
+    print(json.dumps(measure_qdrant(url, *(int(one) for one in size)), indent=2))
 
 
 if __name__ == "__main__":

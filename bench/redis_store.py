@@ -47,14 +47,14 @@ async def _measure(url: str) -> dict[str, float]:
     figures["bare pipelines, the same rows per second"] = round(await _bare(client))
     await client.flushall()
     store = RedisStore(client)
-    figures["facts applied per second, one partition"] = round(_FACTS / await _applied(store, 0, _FACTS))
+    figures["facts applied per second, one partition"] = round(_FACTS / await _measure_apply(store, 0, _FACTS))
     start = time.perf_counter()
-    await asyncio.gather(*(_applied(store, partition, _FACTS) for partition in (1, 2, 3, 4)))
+    await asyncio.gather(*(_measure_apply(store, partition, _FACTS) for partition in (1, 2, 3, 4)))
     figures["facts applied per second, four partitions"] = round(4 * _FACTS / (time.perf_counter() - start))
     figures["facts rebuilt per second (read, decoded, applied)"] = round(
-        await _rebuilt(RedisStore(client, app="rebuilt"))
+        await _measure_rebuild(RedisStore(client, app="rebuilt"))
     )
-    await _applied(store, 6, _LARGE)
+    await _measure_apply(store, 6, _LARGE)
     index = keys.index("memories", _TENANT)
     rare = [Match("content", f"number {_LARGE - 5},")]
     reads: dict[str, tuple[int, Callable[[], Awaitable[object]]]] = {
@@ -92,7 +92,7 @@ def _ops(n: int) -> list[Op]:
     ]
 
 
-async def _applied(store: RedisStore, partition: int, facts: int) -> float:
+async def _measure_apply(store: RedisStore, partition: int, facts: int) -> float:
     took = 0.0
     for first in range(0, facts, _BATCH):
         ops = [op for n in range(first, first + _BATCH) for op in _ops(n)]
@@ -118,7 +118,7 @@ async def _bare(client: Redis) -> float:
     return _FACTS / took
 
 
-async def _rebuilt(store: RedisStore) -> float:
+async def _measure_rebuild(store: RedisStore) -> float:
     log = await _log()
     projector = Projector(log, store)
     start = time.perf_counter()

@@ -64,7 +64,7 @@ def envelope(command: Command) -> Envelope:
     return Envelope(identifier, TENANT, "client/bench", slot, secrets.token_bytes(32), command)
 
 
-def told(what: str, figure: str) -> None:
+def print_figure(what: str, figure: str) -> None:
     """Print a figure."""
     sys.stdout.write(f"{what:<58} {figure}\n")
     sys.stdout.flush()
@@ -89,7 +89,7 @@ class Bench:
         """Print how long it takes to hide something, from the command to the answer."""
         begun = time.perf_counter()
         outcome = await self.say(command)
-        told(f"{what} is hidden in", f"{1_000 * (time.perf_counter() - begun):.1f} ms")
+        print_figure(f"{what} is hidden in", f"{1_000 * (time.perf_counter() - begun):.1f} ms")
         return outcome
 
     async def all(self, commands: Iterable[Command]) -> None:
@@ -133,7 +133,7 @@ class Bench:
         await task
         seconds = time.perf_counter() - begun
         usual += await self.usual()
-        told(f"{what}: users' p99 usually / meanwhile", f"{p99(usual):.1f} / {p99(meanwhile):.1f} ms")
+        print_figure(f"{what}: users' p99 usually / meanwhile", f"{p99(usual):.1f} / {p99(meanwhile):.1f} ms")
         return seconds
 
     async def gone(self, kind: str, identifier: str) -> None:
@@ -158,7 +158,7 @@ async def fill(bench: Bench, count: int) -> None:
     begun = time.perf_counter()
     await bench.all(memory(f"i{n % 1_000}") for n in range(there, count))
     if there < count:
-        told(f"{count - there:,} memories written", f"{(count - there) / (time.perf_counter() - begun):,.0f}/s")
+        print_figure(f"{count - there:,} memories written", f"{(count - there) / (time.perf_counter() - begun):,.0f}/s")
 
 
 async def sweep(bench: Bench, count: int) -> None:
@@ -166,8 +166,8 @@ async def sweep(bench: Bench, count: int) -> None:
     await bench.say(SetRetention(target=Tenant(), parts=(RetentionChange(memory_days=0),)))
     due = await oldest(bench, count // 10)
     begun = time.perf_counter()
-    counted = await sweeping(bench, bench.core.propose).preview(due)
-    told("previewed", f"{sum(counted.values()):,} in {1_000 * (time.perf_counter() - begun):.0f} ms")
+    counted = await make_sweeper(bench, bench.core.propose).preview(due)
+    print_figure("previewed", f"{sum(counted.values()):,} in {1_000 * (time.perf_counter() - begun):.0f} ms")
 
     async def refused(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         for envelope in envelopes:
@@ -176,12 +176,12 @@ async def sweep(bench: Bench, count: int) -> None:
 
     # Only a few, because undecided ones stay in the index and slow down the next reads.
     few = await oldest(bench, min(_FEW, count // 10))
-    await swept("proposed, and nobody decides", sweeping(bench, refused).sweep(few))
-    await swept("swept alone", sweeping(bench, bench.core.propose).sweep(due))
+    await measure_sweep("proposed, and nobody decides", make_sweeper(bench, refused).sweep(few))
+    await measure_sweep("swept alone", make_sweeper(bench, bench.core.propose).sweep(due))
     due = await oldest(bench, count // 10)
 
     async def work() -> None:
-        await swept("swept beside users", sweeping(bench, bench.core.propose).sweep(due))
+        await measure_sweep("swept beside users", make_sweeper(bench, bench.core.propose).sweep(due))
 
     await bench.beside("sweep", work)
 
@@ -192,18 +192,18 @@ async def oldest(bench: Bench, count: int) -> int:
     return due
 
 
-def sweeping(bench: Bench, propose: Propose) -> Retention:
+def make_sweeper(bench: Bench, propose: Propose) -> Retention:
     """Return a retention worker without a rate limit."""
     return Retention(bench.due, propose, Rules(), secrets.token_bytes, rate=1e6)
 
 
-async def swept(what: str, sweep: Awaitable[RetentionReport]) -> None:
+async def measure_sweep(what: str, sweep: Awaitable[RetentionReport]) -> None:
     """Print how many records per second a sweep deletes."""
     begun = time.perf_counter()
     report = await sweep
     seconds = time.perf_counter() - begun
     count = report.total or sum(report.refused.values())
-    told(what, f"{count:,} in {seconds:.1f} s = {count / seconds:,.0f}/s")
+    print_figure(what, f"{count:,} in {seconds:.1f} s = {count / seconds:,.0f}/s")
 
 
 async def owner(bench: Bench, count: int) -> None:
@@ -214,17 +214,17 @@ async def owner(bench: Bench, count: int) -> None:
         outcome = await bench.timed(
             f"an owner of {count:,} memories", EraseOwner(target=Owner(agent="bot", invoker="ann"))
         )
-        await bench.gone("owner", own_id(landed(outcome).stream))
+        await bench.gone("owner", own_id(get_first_fact(outcome).stream))
 
-    told("and taken in", f"{await bench.beside('an owner', erase):.1f} s")
+    print_figure("and taken in", f"{await bench.beside('an owner', erase):.1f} s")
 
 
 async def session(bench: Bench, events: int, sessions: int) -> None:
     """Erase a session with many events, and a space with many sessions."""
-    space = landed(await bench.say(CreateSpace(target=ByUser(user="u"), parts=(NewSpace(),)))).subject
+    space = get_first_fact(await bench.say(CreateSpace(target=ByUser(user="u"), parts=(NewSpace(),)))).subject
     where = InSpace(space=space, user="u")
     new = CreateSession(target=where, parts=(NewSession(participants=["p"]),))
-    identifier = landed(await bench.say(new)).subject
+    identifier = get_first_fact(await bench.say(new)).subject
     target = SessionTarget(space=space, user="u", session=identifier)
     event = NewEvent(body={"content": "hello " * 10}, emitter=Emitter(type="user", id="p"))
     for _ in range(events // 200):
@@ -240,10 +240,10 @@ async def session(bench: Bench, events: int, sessions: int) -> None:
             await bench.timed(what, erasure)
             await bench.gone(kind, name)
 
-        told("and taken in", f"{await bench.beside(what, erase):.1f} s")
+        print_figure("and taken in", f"{await bench.beside(what, erase):.1f} s")
 
 
-def landed(outcome: Outcome) -> Landed:
+def get_first_fact(outcome: Outcome) -> Landed:
     """Return the place of the first fact of an accepted command. Raises TypeError if it was refused."""
     if not isinstance(outcome.result, Accepted):
         raise TypeError(outcome)

@@ -32,8 +32,8 @@ from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
-from mnemolog.runtime.process.setup import silence
-from mnemolog.runtime.search.model import users_models
+from mnemolog.runtime.process.setup import disable_onnx_telemetry
+from mnemolog.runtime.search.model import locate_model_cache
 
 _INVOKER = "i"
 _SIZES = (10_000, 100_000)
@@ -49,11 +49,11 @@ _ADDED = {1: 300, 16: 960}
 
 def search(path: Path, sizes: Sequence[int] = _SIZES) -> dict[str, float]:
     """Return latencies in milliseconds, rates per second, and ratios to the bare embedder's."""
-    models = users_models()
+    models = locate_model_cache()
     # Here, a search marks the end of indexing, which may take long on a busy machine.
     os.environ |= {"MNEMOLOG_MODEL": DEFAULT_MODEL, "MNEMOLOG_MODELS": str(models), "MNEMOLOG_SEARCH_WAIT": "300"}
     run("models", "export", "--models", str(models))
-    silence()
+    disable_onnx_telemetry()
     embedder = OnnxEmbedder(folder_for(DEFAULT_MODEL, models))
     found: dict[str, float] = {}
     for size in sizes:
@@ -68,7 +68,7 @@ def search(path: Path, sizes: Sequence[int] = _SIZES) -> dict[str, float]:
             found |= {f"{size:,} memories: {name}": value for name, value in _searches(client, embedder).items()}
             found[f"{size:,} memories: bare scan of as many vectors, p50 ms"] = scan(size, embedder.dimension)
             if size == min(sizes):
-                found |= _adding(server, client, embedder)
+                found |= _measure_adds(server, client, embedder)
             found[f"{size:,} memories: resident memory of the server, MiB"] = resident(server.pid)
         finally:
             server.stop()
@@ -130,17 +130,17 @@ def _embed_one(embedder: Embedder) -> Callable[[str], object]:
     return lambda text: embedder.embed([text])
 
 
-def _adding(server: ServerProcess, client: _Client, embedder: Embedder) -> dict[str, float]:
+def _measure_adds(server: ServerProcess, client: _Client, embedder: Embedder) -> dict[str, float]:
     """Add memories until the last can be found, and embed the same number with the bare model."""
     found: dict[str, float] = {}
     for clients, count in _ADDED.items():
-        one_by_one = partial(_until_found, client, clients)
+        one_by_one = partial(_time_adds_until_found, client, clients)
         found |= _rates(
             "1 client" if clients == 1 else f"{clients} clients", count, 1_000 * clients, embedder, one_by_one
         )
     made = run_json("tokens", "create", "--tenant", TENANT, "--data", str(server.data))
     with Memory(server.url, token=made["token"]) as memory:
-        found |= _rates("`add_many`", max(_ADDED.values()), 50_000, embedder, partial(_until_all_found, memory))
+        found |= _rates("`add_many`", max(_ADDED.values()), 50_000, embedder, partial(_time_batch_until_found, memory))
     return found
 
 
@@ -152,14 +152,14 @@ def _rates(
     for number in range(_ROUNDS):
         texts = sentences(2 * count, seed=seed + number)
         rates.append(count / add(f"{seed}-{number}", texts[:count]))
-        ratios.append(rates[-1] / (count / _embedded(embedder, texts[count:])))
+        ratios.append(rates[-1] / (count / _time_embedding(embedder, texts[count:])))
     return {
         f"memories per second until searchable, {who}": round(statistics.median(rates)),
         f"ratio to the bare embedder in batches, {who}": round(statistics.median(ratios), 2),
     }
 
 
-def _until_all_found(memory: Memory, user: str, texts: Sequence[str]) -> float:
+def _time_batch_until_found(memory: Memory, user: str, texts: Sequence[str]) -> float:
     """Add memories with one call; return the seconds until all can be found."""
     start = time.perf_counter()
     memory.add_many([{"text": text} for text in texts], user=user)
@@ -168,7 +168,7 @@ def _until_all_found(memory: Memory, user: str, texts: Sequence[str]) -> float:
     return time.perf_counter() - start
 
 
-def _until_found(client: _Client, clients: int, user: str, texts: Sequence[str]) -> float:
+def _time_adds_until_found(client: _Client, clients: int, user: str, texts: Sequence[str]) -> float:
     """Add memories; return the seconds until the last of them can be found."""
     client, start = client.again(user), time.perf_counter()
     _rate(clients, texts, lambda: client.again().add)
@@ -176,7 +176,7 @@ def _until_found(client: _Client, clients: int, user: str, texts: Sequence[str])
     return time.perf_counter() - start
 
 
-def _embedded(embedder: Embedder, texts: Sequence[str]) -> float:
+def _time_embedding(embedder: Embedder, texts: Sequence[str]) -> float:
     return _seconds(lambda: embedder.embed(texts))
 
 

@@ -23,11 +23,11 @@ from bench.core import resident
 from bench.filling import fill_memories, make_batches, sentences
 from bench.relevance.sets import memories
 from bench.rounds import Cost, Figures, run_rounds, time_work
-from bench.systems import HITS, OURS, ChromaPeer, Mem0Peer, Mnemolog, Remembering
+from bench.systems import HITS, OURS, ChromaPeer, Mem0Peer, MemorySystem, Mnemolog
 from mnemolog.domain.ports.storage import Embedder
 from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.search.model import load_embedder, users_models
+from mnemolog.runtime.search.model import load_embedder, locate_model_cache
 from mnemolog.runtime.settings.settings import Settings
 
 _PER_PERSON = 100
@@ -62,7 +62,7 @@ class Comparison:
         with ExitStack() as stack:
             ours = stack.enter_context(closing(Mnemolog(self._path / OURS)))
             chroma = stack.enter_context(closing(self._open_chroma()))
-            systems: dict[str, Remembering] = {OURS: ours, "chromadb": chroma}
+            systems: dict[str, MemorySystem] = {OURS: ours, "chromadb": chroma}
             if self._size <= _MEM0_MOST:
                 systems["mem0"] = mem0 = stack.enter_context(closing(Mem0Peer(self._path, self._embedder)))
                 for batch in batches:
@@ -86,7 +86,7 @@ class Comparison:
 
     def _time_opening(self, name: str, round_: int) -> Cost:
         """Return what a new program has spent when it has its first hits."""
-        model = folder_for(Settings().model, users_models())
+        model = folder_for(Settings().model, locate_model_cache())
         arguments = (name, self._path / name, model, self._name_person(round_), self._people)
         command, begun = [sys.executable, "-m", "bench.systems", *map(str, arguments)], time.perf_counter()
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:  # noqa: S603
@@ -98,7 +98,7 @@ class Comparison:
         for number in range(round_ * _SEARCHES, (round_ + 1) * _SEARCHES):
             assert len(search(_QUESTIONS[number % len(_QUESTIONS)], self._name_person(number))) == HITS
 
-    def _add(self, system: Remembering, round_: int) -> None:
+    def _add(self, system: MemorySystem, round_: int) -> None:
         texts, user = sentences(_SINGLE, seed=5_000 + round_), self._name_person(round_)
         for text in texts:
             system.add(text, user)
@@ -110,7 +110,7 @@ class Comparison:
         _find_last(system, texts, user)
 
 
-def _find_last(system: Remembering, texts: list[str], user: str) -> None:
+def _find_last(system: MemorySystem, texts: list[str], user: str) -> None:
     hits = system.search(texts[-1], user)
     assert texts[-1] in hits or isinstance(system, ChromaPeer)  # whose search is approximate
 

@@ -20,7 +20,7 @@ OURS = "mnemolog"
 HITS = 10
 
 
-class Remembering(Protocol):
+class MemorySystem(Protocol):
     """Stores memories and finds them."""
 
     def add(self, text: str, user: str) -> None:

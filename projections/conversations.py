@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import cast
 
-from mnemolog.domain.ports.queries import MessageRow, PageEnd, Talk
+from mnemolog.domain.ports.queries import ConversationSpan, MessageRow, PageEnd
 from mnemolog.domain.ports.storage import Row
 from mnemolog.domain.values.ids import partition_of, slot_of
 from mnemolog.projections.owned import OwnedRows, Source, merge_pages
@@ -19,9 +19,9 @@ from mnemolog.projections.views import keys
 from mnemolog.projections.views.messages import UNDATED
 
 
-async def list_conversations(selected: OwnedRows, limit: int, after: PageEnd | None) -> Sequence[Talk]:
+async def list_conversations(selected: OwnedRows, limit: int, after: PageEnd | None) -> Sequence[ConversationSpan]:
     """Return the newest of the selected conversations; with `after`, those whose newest message is older."""
-    found: list[Talk] = []  # oldest first
+    found: list[ConversationSpan] = []  # oldest first
 
     async def consider(row: Row) -> None:
         talk = await _read_conversation(selected, row)
@@ -51,15 +51,15 @@ async def list_conversations(selected: OwnedRows, limit: int, after: PageEnd | N
     return found[::-1][:limit]
 
 
-async def _read_conversation(selected: OwnedRows, row: Row) -> Talk | None:
+async def _read_conversation(selected: OwnedRows, row: Row) -> ConversationSpan | None:
     owner = row["agent"], row["invoker"]
     partition = partition_of(slot_of(selected.tenant, *owner), selected.partitions)
     index = keys.by_name("messages", selected.tenant, "group", row["group"], *owner)
     messages = replace(selected, what="messages", sources=[Source(partition, index, owner=owner)])
     if (last := await messages.latest(1)) and (first := await messages.page(0, 1)):
-        return Talk(cast("MessageRow", first[0]), cast("MessageRow", last[0]), await messages.count())
+        return ConversationSpan(cast("MessageRow", first[0]), cast("MessageRow", last[0]), await messages.count())
     return None
 
 
-def _end_of(talk: Talk) -> PageEnd:
+def _end_of(talk: ConversationSpan) -> PageEnd:
     return PageEnd(talk.last["created"], talk.last["id"])

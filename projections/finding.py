@@ -18,7 +18,7 @@ from typing import cast
 
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MemoryRow, is_current
-from mnemolog.domain.ports.search import Past, Ranked, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.search import PastMoment, RankedMemory, SearchAnswer, SearchQuestion
 from mnemolog.domain.ports.storage import Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
@@ -29,7 +29,7 @@ from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.projections.vectors.freshness import Freshness, WaitIndexed
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
-from mnemolog.projections.words.owners import Words
+from mnemolog.projections.words.owners import WordSearch
 
 _MOMENT = 1.0
 """Seconds to wait for memories that are being indexed, unless the query is strict."""
@@ -47,7 +47,7 @@ class HybridSearch:
         self._fresh = Freshness(store, vectors, indexed)
         self._wait = wait
         self._clock = clock
-        self._words = Words(store)
+        self._words = WordSearch(store)
 
     async def find(self, partition: int, scope: Scope, question: SearchQuestion, query: LazyEncoding) -> SearchAnswer:
         """Return the best memories for a query. Raises Unavailable if it is strict and the index is behind."""
@@ -74,7 +74,7 @@ class HybridSearch:
         return SearchAnswer(hits, await self._fresh.count_missing(partition, scope, encoding.vector))
 
     async def find_past(
-        self, partition: int, scope: Scope, question: SearchQuestion, query: LazyEncoding, past: Past
+        self, partition: int, scope: Scope, question: SearchQuestion, query: LazyEncoding, past: PastMoment
     ) -> SearchAnswer:
         """Search the past. If the index cannot help, all memories are read from the log and embedded."""
         newest = await self._store.page(partition, keys.index("changed", *scope), limit=1, newest_first=True)
@@ -119,12 +119,12 @@ class HybridSearch:
 
     async def _read_hits(
         self, partition: int, scope: Scope, question: SearchQuestion, candidates: Sequence[Candidate]
-    ) -> list[Ranked]:
+    ) -> list[RankedMemory]:
         """Return the candidates that are still current with the text that was found, and that meet the condition."""
         hiding = await erased_owners(self._store, [partition], scope.tenant)
         rows = await self._store.rows(partition, [keys.memory(scope.tenant, one.name.id) for one in candidates])
         return [
-            Ranked(cast("MemoryRow", row), one.score, one.similarity)
+            RankedMemory(cast("MemoryRow", row), one.score, one.similarity)
             for one, row in zip(candidates, rows, strict=True)
             if row is not None
             and row.get("text_version") == one.name.version

@@ -23,7 +23,7 @@ _ENTRY_BYTES = 4_096
 """What the objects of an entry take, even without texts."""
 
 
-class Cached(Protocol):
+class CacheEntry(Protocol):
     """What is kept of one owner."""
 
     @property
@@ -41,7 +41,7 @@ class Cached(Protocol):
         """Stop all work."""
 
 
-_T = TypeVar("_T", bound=Cached)
+_T = TypeVar("_T", bound=CacheEntry)
 
 
 @dataclass(slots=True)

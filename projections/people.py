@@ -10,9 +10,17 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from mnemolog.domain.aggregates.access import speaks_for
+from mnemolog.domain.aggregates.access import belongs_to_user
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.people import CredentialOf, Hold, KeptByAgent, KnownPerson, PersonListed, SpaceOf, TakesPart
+from mnemolog.domain.ports.people import (
+    AgentCounts,
+    CredentialOf,
+    Hold,
+    KnownPerson,
+    Participation,
+    PersonListed,
+    SpaceOf,
+)
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import partition_of, slot_in
@@ -86,13 +94,13 @@ class StorePeople:
     async def person(self, tenant: str, user: str) -> KnownPerson:
         """Return everything known about a person."""
         spaces = await self._rows(keys.by_invoker("spaces", tenant, user))
-        tokens = [row for row in await self._queries.all_tokens(tenant) if speaks_for(row, user)]
+        tokens = [row for row in await self._queries.all_tokens(tenant) if belongs_to_user(row, user)]
         holds = [Hold(note.reason, note.created) for note in await self.notes(tenant, user) if note.what == "hold"]
         return KnownPerson(
             user,
-            await self._kept_by_agents(tenant, user),
+            await self._count_by_agent(tenant, user),
             [SpaceOf(row["id"], row["description"], row["created"]) for row in spaces],
-            await self._takes_part(tenant, user),
+            await self._list_participations(tenant, user),
             [CredentialOf("token", row["id"], row["created"]) for row in tokens],
             holds[0] if holds else None,
         )
@@ -129,7 +137,7 @@ class StorePeople:
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
-    async def _export_session(self, tenant: str, session: Row, part: TakesPart | None = None) -> Json:
+    async def _export_session(self, tenant: str, session: Row, part: Participation | None = None) -> Json:
         """Return a session with its events; of somebody else's session, only the person's own events."""
         if part is not None and not part.own:
             spoken = await self._queries.event_rows(tenant, session["id"], part.said)
@@ -156,7 +164,7 @@ class StorePeople:
     async def _has_hidden_spaces(self, tenant: str) -> bool:
         return bool(await merge_pages(self._store, self._list_sources(keys.index("hidden", tenant, "space")), limit=1))
 
-    async def _kept_by_agents(self, tenant: str, user: str) -> Sequence[KeptByAgent]:
+    async def _count_by_agent(self, tenant: str, user: str) -> Sequence[AgentCounts]:
         agents: set[str] = set()
         for what in ("memories", "retired", "messages"):
             sources = await find_agents(self._store, self._partitions, what, tenant, user)
@@ -165,10 +173,10 @@ class StorePeople:
         for agent in sorted(agents):
             memories = await self._queries.count_memories(tenant, Filter(agent, user, retired=None))
             messages = await self._queries.count_messages(tenant, Filter(agent, user))
-            kept += [KeptByAgent(agent, memories, messages)] if memories or messages else []
+            kept += [AgentCounts(agent, memories, messages)] if memories or messages else []
         return kept
 
-    async def _takes_part(self, tenant: str, user: str) -> Sequence[TakesPart]:
+    async def _list_participations(self, tenant: str, user: str) -> Sequence[Participation]:
         """Return the sessions in which a person is a participant or has spoken, oldest first."""
         said: dict[str, list[int]] = defaultdict(list)
         spoken, after = self._list_sources(keys.by_invoker("events", tenant, user)), None
@@ -181,7 +189,9 @@ class StorePeople:
         others = await self._by_ids(keys.session, tenant, said.keys() - own.keys())
         sessions = sorted([*own.values(), *others.values()], key=lambda row: (row["created"], row["id"]))
         return [
-            TakesPart(row["id"], row["space"], owner, row["id"] in own, tuple(sorted(said[row["id"]])), row["created"])
+            Participation(
+                row["id"], row["space"], owner, row["id"] in own, tuple(sorted(said[row["id"]])), row["created"]
+            )
             for row, owner in await self._with_owners(tenant, sessions)
         ]
 

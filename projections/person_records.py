@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from mnemolog.domain.aggregates.access import speaks_for
+from mnemolog.domain.aggregates.access import belongs_to_user
 from mnemolog.domain.aggregates.person import Extent
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.storage import Row, Store
@@ -116,7 +116,7 @@ class RecordFinder:
                 found.events.append(EventRef(session, int(sequence)))
         home = slot_of(tenant)
         async for _, row in self._scan(keys.index("tokens", tenant), home):
-            if speaks_for(row, user) and wanted(home, row):
+            if belongs_to_user(row, user) and wanted(home, row):
                 found.tokens.append(row["id"])
         return found
 

@@ -63,7 +63,7 @@ def project(fact: Fact) -> Sequence[Op]:
     return [*ops, *traces.view(fact)] if type(fact.payload) in traces.FACTS else ops
 
 
-def whole_commands(records: Sequence[FactRecord], limit: int) -> Sequence[FactRecord]:
+def drop_partial_command(records: Sequence[FactRecord], limit: int) -> Sequence[FactRecord]:
     """Return the records without an incomplete command at their end, which the limit may have cut.
 
     The last facts of a command may have been erased; then the first fact of another command ends it.
@@ -122,7 +122,7 @@ class Projector:
                 await self._apply_and_prepare(batch)
                 self._applied(batch.records, time.monotonic() - begun)
                 return len(batch.records)
-            if await self._at_the_end(self._at):
+            if await self._is_caught_up(self._at):
                 return 0
 
     async def _load_checkpoint(self) -> Checkpoint:
@@ -151,7 +151,7 @@ class Projector:
     async def _prepare_batch(self, at: Checkpoint) -> _PreparedBatch | None:
         """Read the facts after a checkpoint and make their changes; None if there are none."""
         read = await self._log.facts(self._partition, at.offset, BATCH)
-        records = whole_commands(read, BATCH)
+        records = drop_partial_command(read, BATCH)
         return _PreparedBatch(records, *_batch(records, at), more=is_full_page(read, BATCH)) if records else None
 
     async def _apply_and_prepare(self, batch: _PreparedBatch) -> None:
@@ -169,7 +169,7 @@ class Projector:
         following = await preparing
         self._ahead = following if self._at is not None else None
 
-    async def _at_the_end(self, at: Checkpoint) -> bool:
+    async def _is_caught_up(self, at: Checkpoint) -> bool:
         """Return whether everything is read, and the store still has everything that was applied.
 
         Kafka's log ends with a marker, which readers may expect the checkpoint to pass. A read never stops before an

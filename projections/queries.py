@@ -14,6 +14,7 @@ from typing import Any, cast
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import (
     ClientRow,
+    ConversationSpan,
     CountedPage,
     EventFilter,
     EventRow,
@@ -26,7 +27,6 @@ from mnemolog.domain.ports.queries import (
     SessionFilter,
     SessionRow,
     SpaceRow,
-    Talk,
     ThingKind,
     TokenRow,
 )
@@ -90,7 +90,9 @@ class StoreQueries:
         """Return the last messages of one agent and invoker, in the order in which they were created."""
         return cast("Sequence[MessageRow]", await (await self._select("messages", tenant, wanted)).latest(last))
 
-    async def talks(self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None) -> Sequence[Talk]:
+    async def list_conversations(
+        self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None
+    ) -> Sequence[ConversationSpan]:
         """Return the conversations of an invoker, the one with the newest message first."""
         talks = await list_conversations(await self._select("conversations", tenant, wanted), limit, after)
         return [
@@ -180,9 +182,9 @@ class StoreQueries:
         total = await self._store.count(partition, index, matches)
         return CountedPage(cast("Sequence[SessionRow]", [row for _, _, row in rows]), total)
 
-    async def older(self, tenant: str, category: Category, before: int) -> int:
+    async def count_older(self, tenant: str, category: Category, before: int) -> int:
         """Count a tenant's memories or messages that were created before an instant."""
-        return await StoreDue(self._store, self._partitions).older(tenant, category, before)
+        return await StoreDue(self._store, self._partitions).count_older(tenant, category, before)
 
     async def live(self, tenant: str, kind: ThingKind, identifier: str) -> bool:
         """Return whether the tenant has this thing, and it is not hidden."""

@@ -68,7 +68,7 @@ Filling = Callable[[str], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
-class Rebuilt:
+class RebuildResult:
     """The result of a rebuild. `differences` name the rows and indexes that differ from the version before."""
 
     version: str
@@ -77,10 +77,12 @@ class Rebuilt:
     flipped: bool
 
 
-async def fill(log: Log, store: Store, partition: int, told: OnProgress) -> None:
+async def fill(log: Log, store: Store, partition: int, on_progress: OnProgress) -> None:
     """Fill a partition up to the end that the log has now."""
     projector, end = Projector(log, store, partition), await log.end(partition)
-    await _up_to(end, projector, lambda: told(f"fill partition {partition}", projector.checkpoint.offset, end))
+    await _project_until(
+        end, projector, lambda: on_progress(f"fill partition {partition}", projector.checkpoint.offset, end)
+    )
 
 
 class Rebuild:
@@ -92,21 +94,21 @@ class Rebuild:
         versions: Versions,
         store: Callable[[str], Store],
         partitions: int,
-        told: OnProgress = ignore_progress,
+        on_progress: OnProgress = ignore_progress,
         *,
         filling: Filling | None = None,
         seed: int = 0,
     ) -> None:
-        """`told` is called with the progress. `filling` fills the partitions elsewhere, if it is given."""
+        """`on_progress` is called with the progress. `filling` fills the partitions elsewhere, if it is given."""
         self._log = log
         self._versions = versions
         self._open = store
         self._partitions = range(partitions)
-        self._told = told
+        self._on_progress = on_progress
         self._filling = filling
         self._random = random.Random(seed)  # noqa: S311 -- it draws samples
 
-    async def run(self, *, accept: bool = False) -> Rebuilt:
+    async def run(self, *, accept: bool = False) -> RebuildResult:
         """Rebuild. If there are differences and `accept` is False, the new version stays unused beside the live one.
 
         Raises Unavailable while another rebuild is running.
@@ -114,7 +116,7 @@ class Rebuild:
         async with self._versions.lock_rebuild():
             return await self._run(accept=accept)
 
-    async def _run(self, *, accept: bool) -> Rebuilt:
+    async def _run(self, *, accept: bool) -> RebuildResult:
         """Switch from the live version to the next.
 
         1. Fill the new version up to the end of the log. If an earlier rebuild reached step 3, continue there.
@@ -139,18 +141,18 @@ class Rebuild:
             compared += count
             differences += found
         if differences and not accept:
-            return Rebuilt(new, compared, tuple(differences), flipped=False)
+            return RebuildResult(new, compared, tuple(differences), flipped=False)
         for done, partition in enumerate(self._partitions):
-            self._told("hand over", done, len(self._partitions))
+            self._on_progress("hand over", done, len(self._partitions))
             moved = partial(self._versions.move, partition, old, new)
-            await _until(moved, partial(self._log.end, partition), projectors[partition])
+            await _wait_until(moved, partial(self._log.end, partition), projectors[partition])
         await self._versions.make_live(new)
         await self._drop(old)
-        return Rebuilt(new, compared, tuple(differences), flipped=True)
+        return RebuildResult(new, compared, tuple(differences), flipped=True)
 
     async def _drop(self, version: str) -> None:
         async for gone in self._versions.drop(version, self._partitions):
-            self._told(f"drop version {version}", gone, 0)
+            self._on_progress(f"drop version {version}", gone, 0)
 
     async def _fill(self, projectors: Sequence[Projector]) -> None:
         """Fill up to the ends that the log has now. With constant writes, a final end would never come."""
@@ -162,7 +164,7 @@ class Rebuild:
                 if not await projector.step() or projector.checkpoint.offset >= ends[partition]:
                     filling.discard(partition)
             done = sum(min(p.checkpoint.offset, end) for p, end in zip(projectors, ends, strict=True))
-            self._told("fill", done, sum(ends))
+            self._on_progress("fill", done, sum(ends))
 
     async def _compare(
         self, partition: int, theirs: Store, ours: Store, projector: Projector
@@ -179,7 +181,7 @@ class Rebuild:
             for what, ask in asked
             if not await self._is_consistent(partition, (theirs, live), (ours, projector), ask)
         ]
-        self._told("compare", partition + 1, len(self._partitions))
+        self._on_progress("compare", partition + 1, len(self._partitions))
         return len(asked), found
 
     async def _is_consistent(self, partition: int, there: _Side, here: _Side, ask: _Ask) -> bool:
@@ -194,8 +196,8 @@ class Rebuild:
             if before[0] == before[1] and before == await _checkpoints(partition, there, here):
                 return False
             end = await self._log.end(partition)
-            await _up_to(end, there[1])
-            await _up_to(end, here[1])
+            await _project_until(end, there[1])
+            await _project_until(end, here[1])
         return False
 
     async def _samples(self, partition: int) -> tuple[Sequence[str], Sequence[str]]:
@@ -227,17 +229,19 @@ async def _index(partition: int, name: str, store: Store) -> object:
     return await store.count(partition, name), ends
 
 
-async def _up_to(end: int, projector: Projector, stepped: Callable[[], None] = lambda: None) -> None:
+async def _project_until(end: int, projector: Projector, stepped: Callable[[], None] = lambda: None) -> None:
     while await projector.step():
         stepped()
         if projector.checkpoint.offset >= end:
             return
 
 
-async def _until(moved: Callable[[], Awaitable[bool]], end: Callable[[], Awaitable[int]], projector: Projector) -> None:
+async def _wait_until(
+    moved: Callable[[], Awaitable[bool]], end: Callable[[], Awaitable[int]], projector: Projector
+) -> None:
     for _ in range(_ATTEMPTS):
         if await moved():
             return
-        await _up_to(await end(), projector)
+        await _project_until(await end(), projector)
     message = "the new version of the projections never caught up with the live one; try again when less is written"
     raise Unavailable(message)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from itertools import takewhile
 
 from mnemolog.domain.erasure.owner import is_visible
-from mnemolog.domain.ports.retention import Category, DueExtraction, DueRecord, DueTimer, Hidden, Policy
+from mnemolog.domain.ports.retention import Category, DueExtraction, DueRecord, DueTimer, HiddenRecord, Policy
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.streams import own_id, tenant_of
@@ -48,7 +48,7 @@ class StoreDue:
         # Hidden records stay on the page, so that the caller counts them when it skips.
         return [DueRecord(row["id"] if is_visible(row, hiding) else "", at) for at, _, row in rows]
 
-    async def older(self, tenant: str, category: Category, before: int) -> int:
+    async def count_older(self, tenant: str, category: Category, before: int) -> int:
         """Count a tenant's records that were created before an instant, in all partitions."""
         sources = [source for p in range(self.partitions) for source in _list_sources(p, tenant, category)]
         return sum(await asyncio.gather(*(self._count_below(one.partition, one.name, before) for one in sources)))
@@ -63,7 +63,7 @@ class StoreDue:
         page = await self._store.page(partition, keys.EXTRACTIONS, skip=skip, limit=limit)
         return [DueExtraction(tenant_of(key), row["space"], row["id"]) for _, key, row in page]
 
-    async def list_hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[Hidden]:
+    async def list_hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[HiddenRecord]:
         """Return what was hidden at an instant and is not erased yet, oldest first."""
         rows = await self._read_until(partition, keys.HIDDEN, until, skip, limit)
         return [_parse_hidden(row) for _, _, row in rows]
@@ -77,15 +77,15 @@ class StoreDue:
         index = keys.index("spaces", tenant)
         return sum([await self._store.count(p, index) for p in range(self.partitions)])
 
-    async def hidden_of(self, tenant: str) -> Sequence[Hidden]:
+    async def hidden_of(self, tenant: str) -> Sequence[HiddenRecord]:
         """Return everything of a tenant that is hidden and not erased yet."""
-        found: list[Hidden] = []
+        found: list[HiddenRecord] = []
         for partition in range(self.partitions):
             for index, _ in await self._store.names(partition, keys.prefix("hidden", tenant)):
                 found += [_parse_hidden(row) for _, _, row in await self._store.page(partition, index)]
         return found
 
-    async def all_hidden(self) -> Sequence[Hidden]:
+    async def all_hidden(self) -> Sequence[HiddenRecord]:
         """Return everything that is hidden and not erased yet."""
         pages = [await self._store.page(p, keys.HIDDEN) for p in range(self.partitions)]
         return [_parse_hidden(row) for page in pages for _, _, row in page]
@@ -134,5 +134,5 @@ def _policy(row: Row) -> Policy:
                   row.get("usage_log_days"))  # fmt: skip
 
 
-def _parse_hidden(row: Row) -> Hidden:
-    return Hidden(row["tenant"], row["kind"], row["id"], row["entry"], row["since"])
+def _parse_hidden(row: Row) -> HiddenRecord:
+    return HiddenRecord(row["tenant"], row["kind"], row["id"], row["entry"], row["since"])

@@ -10,7 +10,7 @@ from mnemolog.domain.ports.search import (
     FoundMemory,
     MessageAnswer,
     MessageQuestion,
-    Past,
+    PastMoment,
     SearchAnswer,
     SearchQuestion,
 )
@@ -58,7 +58,7 @@ class ScopedSearch:
         """Return the best memories for a query, by meaning and words."""
         return await self._memories.find(self._partition(scope), scope, question, self._encode(question.text))
 
-    async def find_past(self, scope: Scope, question: SearchQuestion, past: Past) -> SearchAnswer:
+    async def find_past(self, scope: Scope, question: SearchQuestion, past: PastMoment) -> SearchAnswer:
         """Return what `find` would have at a moment, without the memories that were erased since."""
         return await self._memories.find_past(
             self._partition(scope), scope, question, self._encode(question.text), past
@@ -77,7 +77,7 @@ class ScopedSearch:
             self._messages.find(partition, scope, question, query),
         )
 
-    def behind(self) -> str:
+    def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet, as far as this process knows, or ""."""
         return self._behind()
 

@@ -15,13 +15,13 @@ from hypothesis import HealthCheck, settings
 
 from deploy.stack.kafka import JAVA_OPTIONS
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
-from mnemolog.runtime.process.setup import silence
+from mnemolog.runtime.process.setup import disable_onnx_telemetry
 from tests import brokers, containers
 from tests.secured import Secured, started
 
 JAVA_OPTIONS.append("-XX:TieredStopAtLevel=1")  # a test's broker ends before the optimising compiler pays off
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin in each of the hundreds of processes that start
-silence()  # some tests import ONNX Runtime themselves
+disable_onnx_telemetry()  # some tests import ONNX Runtime themselves
 os.environ["LANGUAGE"] = "C"  # or argparse looks for translations on disk, for each of its texts
 settings.register_profile("thorough", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("quick", settings.get_profile("thorough"), max_examples=25)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import uuid
 
 from mnemolog.projections.redis_store import client
-from mnemolog.projections.redis_store.client import Wire
+from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.projections.redis_store.packing import pack_row, unpack_fields, unpack_places
-from mnemolog.projections.redis_store.plan import Names
+from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.redis_store.versions import RedisVersions
 from tests.servers_redis import shared_redis
@@ -25,7 +25,7 @@ class Corner:
         """Take a server, the shared one if none is named."""
         self.url = url or shared_redis()
         self.app = f"test-{uuid.uuid4().hex}"
-        self._opened: list[Wire | RedisStore] = []
+        self._opened: list[RedisTransport | RedisStore] = []
 
     def store(self, version: str | None = None) -> RedisStore:
         """Open a store, as another process would."""
@@ -33,9 +33,9 @@ class Corner:
         self._opened.append(opened)
         return opened
 
-    def wire(self) -> Wire:
+    def wire(self) -> RedisTransport:
         """Return a way to the server."""
-        opened = Wire(client.connect(self.url))
+        opened = RedisTransport(client.connect(self.url))
         self._opened.append(opened)
         return opened
 
@@ -59,7 +59,7 @@ class Corner:
     async def _each_node(self, pattern: str, what: str) -> list[bytes]:
         """Find keys on every node, of which a cluster has several, and remove them there if told so."""
         wire, found = self.wire(), list[bytes]()
-        spread = [Names(self.app, "1", partition).checkpoint for partition in range(16)]
+        spread = [PartitionKeys(self.app, "1", partition).checkpoint for partition in range(16)]
         for key in spread:
             await wire.ask(("GET", key))  # so it is known which node has it
         for node in wire.nodes(spread):

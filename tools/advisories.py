@@ -22,7 +22,7 @@ def pins(constraints: str) -> Sequence[tuple[str, str]]:
     return sorted(set(_PIN.findall(constraints)))
 
 
-def known(wanted: Sequence[tuple[str, str]], service: str = SERVICE) -> Mapping[str, Sequence[str]]:
+def find_advisories(wanted: Sequence[tuple[str, str]], service: str = SERVICE) -> Mapping[str, Sequence[str]]:
     """Return the ids of advisories by `name version`, for those that have any.
 
     Raises httpx.HTTPError, and ValueError if something else answers, such as the login page of a train's network.
@@ -45,7 +45,7 @@ def main(root: Path, service: str = SERVICE) -> int:
     """Print the advisories, and return 1 if there are any."""
     wanted = pins((root / "constraints.txt").read_text("utf-8"))
     try:
-        found = known(wanted, service)
+        found = find_advisories(wanted, service)
     except (httpx.HTTPError, ValueError) as error:
         sys.stderr.write(f"Advisories are not checked: {service} cannot be asked ({type(error).__name__}).\n")
         return 0

@@ -147,7 +147,7 @@ def _document(title: str, whole: Schema, properties: Schema) -> Schema:
 def asyncapi() -> Schema:
     """Return the AsyncAPI 3 document."""
     messages = _messages()
-    channels = {_short(topic.name): _channel(topic.name) for topic in TOPICS}
+    channels = {_shorten_topic(topic.name): _channel(topic.name) for topic in TOPICS}
     return {
         "asyncapi": "3.0.0",
         "info": {
@@ -170,7 +170,7 @@ def asyncapi() -> Schema:
     }
 
 
-def _short(topic: str) -> str:
+def _shorten_topic(topic: str) -> str:
     return topic.removeprefix("memory.")
 
 
@@ -373,12 +373,18 @@ def vectors() -> Schema:
         ("text is UTF-8", ("tenant", "ünï", "☕")),
     ]
     return {
-        "hashed": [{"for": what, "parts": list(parts), **_placed(slot_of(*parts))} for what, parts in hashed],
+        "hashed": [
+            {"for": what, "parts": list(parts), **_describe_placement(slot_of(*parts))} for what, parts in hashed
+        ],
         "from an id": [
-            {"for": "everything that exists: the 12 bits behind the version digit", "id": identifier, **_placed(758)}
+            {
+                "for": "everything that exists: the 12 bits behind the version digit",
+                "id": identifier,
+                **_describe_placement(758),
+            }
         ],
     }
 
 
-def _placed(slot: int) -> Schema:
+def _describe_placement(slot: int) -> Schema:
     return {"slot": slot, "partitions": {str(n): partition_of(slot, n) for n in _PARTITIONS}}

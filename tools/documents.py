@@ -23,8 +23,8 @@ def documents(root: Path) -> Mapping[Path, str]:
     """Return the expected contents of all generated documents."""
     flow, security = root / "docs" / "flow.md", root / "SECURITY.md"
     return {
-        flow: _between(flow.read_text("utf-8"), "topics", topics_table()),
-        security: _between(security.read_text("utf-8"), "rights", rights_table()),
+        flow: _replace_section(flow.read_text("utf-8"), "topics", topics_table()),
+        security: _replace_section(security.read_text("utf-8"), "rights", rights_table()),
         root / "docs" / "cli.md": command_line(),
         root / "docs" / "configuration.md": reference(),
         root / "docs" / "processing.md": processing.page(),
@@ -91,7 +91,7 @@ def _options(command: argparse.ArgumentParser) -> str:
     return "\n" + "".join(lines) if lines else ""
 
 
-def _between(text: str, marker: str, content: str) -> str:
+def _replace_section(text: str, marker: str, content: str) -> str:
     pattern = rf"(<!-- {marker}:[^>]*-->\n).*?(<!-- /{marker} -->)"
     return re.sub(pattern, lambda match: f"{match[1]}{content}\n{match[2]}", text, flags=re.DOTALL)
 

@@ -17,7 +17,7 @@ from mnemolog.producers import __all__ as __all__  # noqa: PLC0414 -- offered as
 __path__: list[str] = []  # makes this module a package
 
 
-class _Same(MetaPathFinder, Loader):
+class _AliasFinder(MetaPathFinder, Loader):
     """Finds `producers.errors` as `mnemolog.producers.errors`, and so on."""
 
     def find_spec(self, fullname: str, path: object = None, target: object = None) -> ModuleSpec | None:
@@ -35,4 +35,4 @@ class _Same(MetaPathFinder, Loader):
             module.__spec__ = module.__spec__.loader_state
 
 
-sys.meta_path.insert(0, _Same())
+sys.meta_path.insert(0, _AliasFinder())

@@ -24,7 +24,7 @@ from pathlib import Path
 from bench.__main__ import machine
 from bench.load.agents import Agent
 from bench.load.memory import resident
-from bench.load.report import Heard, text, wrong
+from bench.load.report import LoadReport, list_problems, text
 from bench.load.wire import Connection
 from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
 
@@ -37,9 +37,9 @@ def main() -> int:
     options = _options()
     if options.model:
         os.environ["MNEMOLOG_MODEL"] = options.model
-    heard = Heard()
+    heard = LoadReport()
     with _server(options) as (url, bearer, token):
-        seconds = asyncio.run(_lived(url, bearer, token, options, heard))
+        seconds = asyncio.run(_run_agents(url, bearer, token, options, heard))
     figures = heard.figures(seconds)
     what = f"{options.runtime}, {options.agents} agents, {options.rate:g} requests/s wished for"
     figures = {"machine": machine(), "what": what, "model": options.model or "the default one"} | figures
@@ -48,7 +48,7 @@ def main() -> int:
         options.report.with_suffix(".json").write_text(json.dumps(figures, indent=2) + "\n")
         title = f"{what}: {figures['requests per second']}/s, {figures['errors']} errors"
         options.report.with_suffix(".svg").write_text(heard.picture(seconds, title))
-    said = wrong(figures)
+    said = list_problems(figures)
     sys.stdout.writelines(f"WRONG: {line}\n" for line in said)
     return 1 if said else 0
 
@@ -113,7 +113,7 @@ def _bearer(url: str, identifier: str, secret: str) -> str:
     return found
 
 
-async def _lived(url: str, bearer: str, token: str, options: argparse.Namespace, heard: Heard) -> float:
+async def _run_agents(url: str, bearer: str, token: str, options: argparse.Namespace, heard: LoadReport) -> float:
     stopping = asyncio.Event()
     begun = time.perf_counter()
 

@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable
 from urllib.parse import quote
 
-from bench.load.wire import Answered, Connection
+from bench.load.wire import Connection, ResponseError
 
 MIX: dict[str, int] = {
     "append event": 30,
@@ -62,7 +62,7 @@ class Agent:
             try:
                 await self._acts[kind](self)
                 wrong = ""
-            except (Answered, OSError, EOFError, ValueError, KeyError) as error:
+            except (ResponseError, OSError, EOFError, ValueError, KeyError) as error:
                 wrong = f"{type(error).__name__} {error}"
             told(kind, time.perf_counter() - begun, wrong)
             rest = self._dice.expovariate(1 / pause) - (time.perf_counter() - begun)

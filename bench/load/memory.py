@@ -18,13 +18,13 @@ def resident(root: int) -> dict[str, int]:
             continue  # it has ended
     found: dict[str, int] = {}
     for pid in sorted(parents):
-        if _descends(pid, root, parents) and (size := _size(pid)):
+        if _is_descendant(pid, root, parents) and (size := _size(pid)):
             name = _name(pid)
             found[name if name not in found else f"{name} {pid}"] = size
     return found
 
 
-def _descends(pid: int, root: int, parents: dict[int, int]) -> bool:
+def _is_descendant(pid: int, root: int, parents: dict[int, int]) -> bool:
     while pid in parents:
         pid = parents[pid]
         if pid == root:

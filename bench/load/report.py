@@ -15,7 +15,7 @@ _KEEPERS = {"kafka", "redis-server", "qdrant"}
 
 
 @dataclass(slots=True)
-class Heard:
+class LoadReport:
     """All requests (time since the start, kind, duration), all errors, and the memory at each check."""
 
     requests: list[tuple[float, str, float]] = field(default_factory=list)
@@ -69,7 +69,7 @@ class Heard:
         return plot(title, [Panel("latency, ms", times, latency), Panel("resident memory, MiB", looked, memory)])
 
 
-def wrong(figures: dict[str, Any]) -> list[str]:
+def list_problems(figures: dict[str, Any]) -> list[str]:
     """Return errors, and processes that used 5 % more memory in the last quarter than in the second.
 
     Servers that store data in memory may grow, so they are not checked.

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 _MOST = 64 << 20
 
 
-class Answered(Exception):
+class ResponseError(Exception):
     """The response was not successful."""
 
 
@@ -37,7 +37,7 @@ class Connection:
             self._open = None
 
     async def ask(self, method: str, path: str, body: Any = None, **more: str) -> Any:
-        """Send a request; return the JSON of the response. Raises Answered if it is not successful."""
+        """Send a request; return the JSON of the response. Raises ResponseError if it is not successful."""
         if self._open is None:
             self._open = await asyncio.open_connection(self._host, self._port, ssl=self._secure or None, limit=_MOST)
         reader, writer = self._open
@@ -54,7 +54,7 @@ class Connection:
             raise
         if not 200 <= status < 300:  # noqa: PLR2004 -- HTTP's success
             message = f"{method} {path.partition('?')[0]}: {status} {text[:200].decode(errors='replace')}"
-            raise Answered(message)
+            raise ResponseError(message)
         return json.loads(text) if text else None
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from bench.peers import install_peers
 from bench.recall.data import Chat, read_chats
-from bench.systems import ChromaPeer, Mem0Peer, Remembering
+from bench.systems import ChromaPeer, Mem0Peer, MemorySystem
 from mnemolog import Memory
 from mnemolog.projections.recall.message_vectors import cut_for_model
 from mnemolog.runtime.search.model import load_embedder
@@ -43,7 +43,7 @@ def fill_ours(memory: Memory, chat: Chat, user: str) -> dict[str, Find]:
     }
 
 
-def fill_peer(peer: Remembering, chat: Chat, user: str) -> Find:
+def fill_peer(peer: MemorySystem, chat: Chat, user: str) -> Find:
     """Add each turn as a text of its own, the same that mnemolog embeds."""
     ids = defaultdict(list)
     for turn in chat.turns:
@@ -55,7 +55,7 @@ def fill_peer(peer: Remembering, chat: Chat, user: str) -> Find:
 
 def measure(chats: Iterable[Chat], folder: Path, *, with_peers: bool) -> dict[str, float]:
     """Return each system's recall, and the number of questions."""
-    peers: dict[str, Remembering] = {}
+    peers: dict[str, MemorySystem] = {}
     if with_peers:
         embedder = load_embedder(Settings(data=folder))
         peers = {"chromadb": ChromaPeer(folder / "chroma", embedder), "mem0": Mem0Peer(folder, embedder)}

@@ -33,12 +33,12 @@ def relevance(path: Path) -> dict[str, float]:
     return {
         f"{name}: {way}": figure
         for name in SETS
-        for way, figure in asyncio.run(_measured(memories(name), embedder)).items()
+        for way, figure in asyncio.run(_measure_set(memories(name), embedder)).items()
     }
 
 
-async def _measured(known: Sequence[Memory], embedder: Embedder) -> Mapping[str, float]:
-    search = await _filled(known, embedder)
+async def _measure_set(known: Sequence[Memory], embedder: Embedder) -> Mapping[str, float]:
+    search = await _fill_search(known, embedder)
 
     async def today(text: str, threshold: float) -> Sequence[str]:
         return [hit.memory["content"] for hit in await search.search(_SCOPE, text, threshold, _FIRST)]
@@ -64,7 +64,7 @@ async def _share(known: Sequence[Memory], ask: Ask) -> float:
     return sum(right) / len(right)
 
 
-async def _filled(known: Sequence[Memory], embedder: Embedder) -> ScopedSearch:
+async def _fill_search(known: Sequence[Memory], embedder: Embedder) -> ScopedSearch:
     """Return a search in the memories of one owner."""
     store, vectors = MemoryStore(), MemoryVectors(embedder.dimension)
     ops: list[Op] = []

@@ -49,10 +49,10 @@ def memories(name: str) -> list[Memory]:
     """Return a set, with other texts of the same kinds that answer none of its questions."""
     lines = Path(__file__).with_name(f"{name}.jsonl").read_text("utf-8").splitlines()
     known = [Memory(one["kind"], one["text"], tuple(one.get("asked", ()))) for one in map(json.loads, lines)]
-    return known + [Memory("around", text) for text in around(_AROUND, seed=len(known))]
+    return known + [Memory("around", text) for text in make_filler_texts(_AROUND, seed=len(known))]
 
 
-def around(count: int, seed: int) -> list[str]:
+def make_filler_texts(count: int, seed: int) -> list[str]:
     """Return random texts, always the same for the same seed."""
     draws = random.Random(seed)
     found = []

@@ -48,7 +48,7 @@ def stack(folder: Path, port: int) -> Iterator[ServerProcess]:
         }
         run("topics", "create")
         for number in range(_WORKERS):
-            stopping.callback(_ended, _worker(folder, number))
+            stopping.callback(_stop_process, _worker(folder, number))
         server = ServerProcess(folder / "gateway", port=port)
         stopping.callback(server.stop)
         yield server.wait_ready()
@@ -60,12 +60,12 @@ def _worker(folder: Path, number: int) -> subprocess.Popen[bytes]:
         return subprocess.Popen(command, stdout=log, stderr=log)
 
 
-def _ended(process: subprocess.Popen[bytes]) -> None:
+def _stop_process(process: subprocess.Popen[bytes]) -> None:
     process.terminate()
     process.wait()
 
 
-def _interrupted(_: int, frame: FrameType | None) -> None:
+def _exit_on_signal(_: int, frame: FrameType | None) -> None:
     """Exit, so that everything is stopped. Further signals are ignored, or some processes would remain.
 
     A process that is just being started is not known yet, so nobody could stop it: then try again shortly.
@@ -74,7 +74,7 @@ def _interrupted(_: int, frame: FrameType | None) -> None:
         signal.signal(told, signal.SIG_IGN)
     while frame is not None:
         if frame.f_code is subprocess.Popen.__init__.__code__:
-            signal.signal(signal.SIGALRM, _interrupted)
+            signal.signal(signal.SIGALRM, _exit_on_signal)
             signal.setitimer(signal.ITIMER_REAL, _SHORTLY)
             return
         frame = frame.f_back
@@ -87,15 +87,15 @@ def main(arguments: list[str]) -> int:
     With `demo`, run the demo in a temporary folder. SIGTERM and SIGINT stop everything, even during the start.
     """
     for told in _SIGNALS:
-        signal.signal(told, _interrupted)
+        signal.signal(told, _exit_on_signal)
     try:
         if arguments == ["demo"]:
             with tempfile.TemporaryDirectory(prefix="mnemolog-stack-") as made, stack(Path(made), 0) as server:
-                return tell(server)
+                return run_demo(server)
         folder = Path(arguments[0] if arguments else ".stack/data").resolve()
         folder.mkdir(parents=True, exist_ok=True)
         with stack(folder, int(arguments[1]) if len(arguments) > 1 else 8080) as server:
-            say(server, folder)
+            print_usage(server, folder)
             while True:
                 signal.pause()
     except CannotStart as error:
@@ -104,14 +104,14 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def tell(server: ServerProcess) -> int:
+def run_demo(server: ServerProcess) -> int:
     """Run the demo on a running stack."""
-    from mnemolog.cli.demo import story
+    from mnemolog.cli.demo import run_story
 
-    return story(server)
+    return run_story(server)
 
 
-def say(server: ServerProcess, folder: Path) -> None:
+def print_usage(server: ServerProcess, folder: Path) -> None:
     """Print what runs, and how to use it from another shell."""
     sys.stdout.write(f"mnemolog on Kafka and Redis serves {server.url}; data and logs are in {folder}\n")
     sys.stdout.write("in another shell, for `mnemolog clients`, `tokens` and the like:\n")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 @contextmanager
-def fetching(folder: Path) -> Iterator[None]:
+def lock_download(folder: Path) -> Iterator[None]:
     """Wait until no other process downloads this folder. Then check again whether it exists."""
     folder.parent.mkdir(parents=True, exist_ok=True)
     with folder.with_name(f"{folder.name}.lock").open("w") as lock:

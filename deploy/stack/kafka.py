@@ -23,7 +23,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from deploy.stack.fetching import fetching
+from deploy.stack.fetching import lock_download
 
 _HERE = Path(__file__).parent
 LIBRARIES = _HERE.parents[1] / ".stack" / "kafka-libs"
@@ -117,7 +117,7 @@ class Login:
 def libraries(folder: Path = LIBRARIES) -> Path:
     """Return the folder with the jars, after downloading them if necessary. Raises CannotStart."""
     if not _complete(folder):
-        with fetching(folder):
+        with lock_download(folder):
             if not _complete(folder):
                 _fetch(folder)
     return folder
@@ -162,7 +162,7 @@ class Node:
         return ",".join(f"{number}@{_HOST}:{port}" for number, port in enumerate(self.controllers, 1))
 
 
-def _named() -> str:
+def _make_cluster_id() -> str:
     """Return a new id for a cluster."""
     return base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
 
@@ -195,7 +195,7 @@ class Broker:
             f"-Dlog4j2.configurationFile={folder / 'log4j2.properties'}",
         ]
         self.port = port or free_port()
-        self._node = node or Node(1, [free_port()], _named())
+        self._node = node or Node(1, [free_port()], _make_cluster_id())
         self._login = login
         self._settings = {**(login.settings if login else {}), **(settings or {})}
         self._process: subprocess.Popen[bytes] | None = None
@@ -302,9 +302,9 @@ class Broker:
         return (self.folder / "kafka.log").read_text("utf-8", "replace")[-2_000:]
 
 
-def several(folder: Path, count: int = 3, settings: Mapping[str, str] | None = None) -> Sequence[Broker]:
+def start_cluster(folder: Path, count: int = 3, settings: Mapping[str, str] | None = None) -> Sequence[Broker]:
     """Return the brokers of one cluster, started, each with a folder in this one. Raises CannotStart."""
-    controllers, cluster = [free_port() for _ in range(count)], _named()
+    controllers, cluster = [free_port() for _ in range(count)], _make_cluster_id()
     settings = {**_COPIED, **(settings or {})}
     brokers = [
         Broker(folder / str(number), settings=settings, node=Node(number, controllers, cluster))

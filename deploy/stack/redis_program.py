@@ -11,7 +11,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from deploy.stack.fetching import fetching
+from deploy.stack.fetching import lock_download
 from deploy.stack.kafka import CannotStart
 
 FOLDER = Path(__file__).parents[2] / ".stack" / "redis"
@@ -23,20 +23,20 @@ _NAME = "redis-server"
 def redis_program(*, tls: bool = False) -> Path:
     """Return the program, with support for TLS if requested. Raises CannotStart with the reason."""
     on_path = shutil.which(_NAME)
-    if on_path and (not tls or _knows_tls(Path(on_path))):
+    if on_path and (not tls or _supports_tls(Path(on_path))):
         return Path(on_path)
     unpacked = FOLDER / _NAME
     if not unpacked.exists():
-        with fetching(FOLDER):
+        with lock_download(FOLDER):
             if not unpacked.exists():
                 _fetch(f"{on_path} was built without TLS" if on_path else f"there is no {_NAME} on the path")
-    if not _knows_tls(unpacked):
+    if not _supports_tls(unpacked):
         message = f"the Redis in {FOLDER} does not start here"
         raise CannotStart(message)
     return unpacked
 
 
-def _knows_tls(program: Path) -> bool:
+def _supports_tls(program: Path) -> bool:
     """Return whether a program supports TLS.
 
     It is started without a port, which it refuses after reading its options.

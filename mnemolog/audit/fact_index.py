@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from mnemolog.audit.log_reader import About, Facts
+from mnemolog.audit.log_reader import AuditSubject, Facts
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values import fact_lists
 from mnemolog.domain.values.ids import partition_of
@@ -56,7 +56,7 @@ class FactIndex:
         """
         lists: dict[int, set[str]] = defaultdict(set)
         for name in names:
-            if (slot := About(stream=name if "/" in name else f"{tenant}/{name}").slot) is None:
+            if (slot := AuditSubject(stream=name if "/" in name else f"{tenant}/{name}").slot) is None:
                 continue
             partition, own = partition_of(slot, self.partitions), fact_lists.of_stream(tenant, own_id(name))
             if "/" in name or await self._store.offsets(partition, own, limit=1):

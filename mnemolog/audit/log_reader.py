@@ -48,7 +48,7 @@ class Facts(Protocol):
 
 
 async def pages(
-    log: Facts, partition: int, start: int = 0, below: int | None = None, told: OnProgress = ignore_progress
+    log: Facts, partition: int, start: int = 0, below: int | None = None, on_progress: OnProgress = ignore_progress
 ) -> AsyncIterator[Sequence[FactRecord]]:
     """Yield a partition's records from `start` up to `below`, or up to the end that the log has when this is called.
 
@@ -63,7 +63,7 @@ async def pages(
         if not page:  # only markers are left
             return
         start = page[-1].offset + 1
-        told(f"partition {partition}", start, below)
+        on_progress(f"partition {partition}", start, below)
         yield page
 
 
@@ -72,7 +72,7 @@ async def read_until_explained(
     partition: int,
     missing: Callable[[], set[tuple[int, int]]],
     start: int = 0,
-    told: OnProgress = ignore_progress,
+    on_progress: OnProgress = ignore_progress,
 ) -> AsyncIterator[Sequence[FactRecord]]:
     """Yield records as `pages` does, and read on while facts are missing that may have been erased during the read.
 
@@ -81,7 +81,7 @@ async def read_until_explained(
     """
     before: set[tuple[int, int]] = set()
     while True:
-        async for page in pages(log, partition, start, told=told):
+        async for page in pages(log, partition, start, on_progress=on_progress):
             start = page[-1].offset + 1
             yield page
         now = missing()
@@ -103,7 +103,7 @@ async def retry_if_disturbed(attempt: Callable[[], Awaitable[_Result | None]]) -
 
 
 @dataclass(frozen=True, slots=True)
-class About:
+class AuditSubject:
     """The subject of an audit question: a stream (by name, or by an id in it), a command, an owner or a tenant."""
 
     stream: str | None = None
@@ -156,13 +156,16 @@ class About:
 
 
 async def collect_records(
-    log: Facts, partitions: Sequence[int], wanted: Callable[[FactRecord], bool], told: OnProgress = ignore_progress
+    log: Facts,
+    partitions: Sequence[int],
+    wanted: Callable[[FactRecord], bool],
+    on_progress: OnProgress = ignore_progress,
 ) -> list[FactRecord]:
     """Return the records that `wanted` accepts, partition by partition, oldest first, without those already erased."""
     found: list[FactRecord] = []
     gone: set[str] = set()
     for partition in partitions:
-        async for page in pages(log, partition, told=told):
+        async for page in pages(log, partition, on_progress=on_progress):
             found += [record for record in page if wanted(record)]
             gone.update(record.key for record in page if record.value is None)
     return [record for record in found if record.key not in gone]

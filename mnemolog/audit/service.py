@@ -22,17 +22,17 @@ from typing import TypeVar, cast
 from weakref import WeakValueDictionary
 
 from mnemolog.audit.fact_index import FactIndex, Selection
-from mnemolog.audit.log_reader import About, Facts, collect_records
+from mnemolog.audit.log_reader import AuditSubject, Facts, collect_records
 from mnemolog.audit.past import writes
 from mnemolog.audit.past.being_erased import HidingReader
-from mnemolog.audit.past.earlier import earlier
+from mnemolog.audit.past.earlier import read_earlier_values
 from mnemolog.audit.past.history import history, select_owned_facts
 from mnemolog.audit.past.state_at import Moment, PastRow, PastState, replay_state
 from mnemolog.audit.verification.stores import Project
-from mnemolog.domain.ports.audit import AuditQuestion, Earlier, NotAsked, OnProgress, ignore_progress
+from mnemolog.domain.ports.audit import AuditQuestion, Earlier, InvalidQuestion, OnProgress, ignore_progress
 from mnemolog.domain.ports.queries import MemoryRow, is_current
-from mnemolog.domain.ports.search import Past, PastMemory
-from mnemolog.domain.ports.storage import Embedder, Scope, embedded_part, reaches
+from mnemolog.domain.ports.search import PastMemory, PastMoment
+from mnemolog.domain.ports.storage import Embedder, Scope, embedded_part, meets_threshold
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.schema import Json
@@ -65,17 +65,17 @@ class LogAudits:
         self._threads = ThreadPoolExecutor(_AT_ONCE, "mnemolog-audit")
         self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
-    async def history(self, question: AuditQuestion, told: OnProgress = ignore_progress) -> Json:
-        """Return the entries, oldest first, and the number of streams of unknown owner. Raises NotAsked."""
+    async def history(self, question: AuditQuestion, on_progress: OnProgress = ignore_progress) -> Json:
+        """Return the entries, oldest first, and the number of streams of unknown owner. Raises InvalidQuestion."""
         if question.stream is None and question.agent is None and question.command is None:
             message = "name a stream, an id, a command, or an agent with an invoker"
-            raise NotAsked(message)
+            raise InvalidQuestion(message)
         selection = await self._select(question)
-        return await self._ask(question.tenant, selection, lambda log: self._history(log, question, told))
+        return await self._ask(question.tenant, selection, lambda log: self._history(log, question, on_progress))
 
-    async def state(self, question: AuditQuestion, as_of: str, told: OnProgress = ignore_progress) -> Json:
-        """Return the rows at a moment, and what has been erased since. Raises NotAsked."""
-        replay = partial(self._replay_state, question=question, moment=_moment(as_of), told=told)
+    async def state(self, question: AuditQuestion, as_of: str, on_progress: OnProgress = ignore_progress) -> Json:
+        """Return the rows at a moment, and what has been erased since. Raises InvalidQuestion."""
+        replay = partial(self._replay_state, question=question, moment=_moment(as_of), on_progress=on_progress)
         then, slot = (
             await self._ask(question.tenant, await self._select(question), replay),
             self._make_subject(question).slot,
@@ -83,24 +83,32 @@ class LogAudits:
         if question.stream is not None and slot is not None and not all(lost.sure for lost in then.lost):
             # The other facts of the slot may tell whether erased ones came before the moment.
             then = await self._ask(question.tenant, await self._index.slots([slot]), replay)
-        return {"rows": [row.plain() for row in then.rows], "erased": _list_erased(then)}
+        return {"rows": [row.to_json() for row in then.rows], "erased": _list_erased(then)}
 
     async def search(
-        self, scope: Scope, query: str, threshold: float, top: int, as_of: str, told: OnProgress = ignore_progress
+        self,
+        scope: Scope,
+        query: str,
+        threshold: float,
+        top: int,
+        as_of: str,
+        on_progress: OnProgress = ignore_progress,
     ) -> Json:
         """Search a scope as it was at a moment, with exact similarities.
 
-        Raises NotAsked if it had too many memories.
+        Raises InvalidQuestion if it had too many memories.
         """
-        then, rows, vectors = await self._read_memories(scope, as_of, told, embed=True)
+        then, rows, vectors = await self._read_memories(scope, as_of, on_progress, embed=True)
         time_then = _moment(as_of).time or 0
         rows = [row for row in rows if is_current(row.fields, time_then)]
         hits = await asyncio.get_running_loop().run_in_executor(self._threads, self._rank, query, rows, vectors)
-        found = [row.plain() | {"similarity": cosine} for cosine, row in hits[:top] if reaches(cosine, threshold)]
+        found = [
+            row.to_json() | {"similarity": cosine} for cosine, row in hits[:top] if meets_threshold(cosine, threshold)
+        ]
         return {"model": self._embedder.model, "value": found, "erased": _list_erased(then)}
 
-    def open_past(self, scope: Scope, as_of: str) -> Past:
-        """Return a reader of a scope's memories at a moment. Both raise NotAsked."""
+    def open_past(self, scope: Scope, as_of: str) -> PastMoment:
+        """Return a reader of a scope's memories at a moment. Both raise InvalidQuestion."""
 
         async def read(ids: Collection[str] | None, *, embed: bool) -> Sequence[PastMemory]:
             selection = None if ids is None else await self._index.streams(scope.tenant, ids)
@@ -108,7 +116,7 @@ class LogAudits:
             found = [PastMemory(cast("MemoryRow", row.fields), vectors.get(row.key)) for row in rows]
             return [one for one in found if ids is None or one.memory["id"] in ids]
 
-        return Past(_moment(as_of).time, read)
+        return PastMoment(_moment(as_of).time, read)
 
     async def find_written(
         self, tenant: str, actor: str, period: range, slots: Collection[int] | None
@@ -125,28 +133,30 @@ class LogAudits:
         where = list(selection.partitions)
         return await self._ask(tenant, selection, lambda log: writes.read_memories(log, where, streams))
 
-    async def earlier(self, tenant: str, ids: Collection[str]) -> Earlier:
+    async def read_earlier_values(self, tenant: str, ids: Collection[str]) -> Earlier:
         """Return what memories, spaces, sessions and their events said before they were changed."""
         selection = await self._index.streams(tenant, ids)
-        return await self._ask(tenant, selection, lambda log: earlier(log, list(selection.partitions), tenant, ids))
+        return await self._ask(
+            tenant, selection, lambda log: read_earlier_values(log, list(selection.partitions), tenant, ids)
+        )
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
     async def _read_memories(
-        self, scope: Scope, as_of: str, told: OnProgress, selection: Selection | None = None, *, embed: bool
+        self, scope: Scope, as_of: str, on_progress: OnProgress, selection: Selection | None = None, *, embed: bool
     ) -> tuple[PastState, list[PastRow], _VectorsByKey]:
         moment = _moment(as_of)
         question = AuditQuestion(scope.tenant, agent=scope.agent, invoker=scope.invoker)
 
         async def read(log: Facts) -> tuple[PastState, list[PastRow], _VectorsByKey]:
-            then = await self._replay_state(log, question, moment, told)
+            then = await self._replay_state(log, question, moment, on_progress)
             memories = [row for row in then.rows if row.kind == "memory"]
             if len(memories) > _MOST:
                 message = (
                     f"this scope had {len(memories)} memories then; a search of the past takes {_MOST} at the most"
                 )
-                raise NotAsked(message)
-            return then, memories, self._embed(memories, then.texts, told) if embed else {}
+                raise InvalidQuestion(message)
+            return then, memories, self._embed(memories, then.texts, on_progress) if embed else {}
 
         found = await self._ask(scope.tenant, selection or await self._select(question), read)
         asyncio.get_running_loop().call_later(_FOR, self._let_go)
@@ -169,16 +179,20 @@ class LogAudits:
         going.add_done_callback(over)
         return await asyncio.shield(going)
 
-    def _make_subject(self, question: AuditQuestion) -> About:
+    def _make_subject(self, question: AuditQuestion) -> AuditSubject:
         if (question.agent is None) != (question.invoker is None):
             message = "name both an agent and an invoker"
-            raise NotAsked(message)
+            raise InvalidQuestion(message)
         if sum(part is not None for part in (question.stream, question.agent, question.command)) > 1:
             message = "name only one of these: a stream or an id, a command, or an agent with an invoker"
-            raise NotAsked(message)
+            raise InvalidQuestion(message)
         if question.agent is not None and question.invoker is not None:
-            return About(owner=(question.tenant, question.agent, question.invoker))
-        return About(stream=question.stream) if question.stream is not None else About(tenant=question.tenant)
+            return AuditSubject(owner=(question.tenant, question.agent, question.invoker))
+        return (
+            AuditSubject(stream=question.stream)
+            if question.stream is not None
+            else AuditSubject(tenant=question.tenant)
+        )
 
     async def _select(self, question: AuditQuestion) -> Selection:
         about = self._make_subject(question)
@@ -186,14 +200,14 @@ class LogAudits:
             return await self._index.streams(question.tenant, [about.stream])
         return await (self._index.tenant(question.tenant) if about.slot is None else self._index.slots([about.slot]))
 
-    async def _history(self, log: Facts, question: AuditQuestion, told: OnProgress) -> Json:
+    async def _history(self, log: Facts, question: AuditQuestion, on_progress: OnProgress) -> Json:
         about = self._make_subject(question)
 
         def is_wanted(record: FactRecord) -> bool:
             return about.wants(record) and record.headers["tenant"] == question.tenant
 
         hiding, where = HidingReader(log), about.partitions(self._partitions)
-        records = await collect_records(hiding, where, is_wanted, told)
+        records = await collect_records(hiding, where, is_wanted, on_progress)
         await hiding.caught_up(where)
         unknown = 0
         if about.owner is not None:
@@ -203,15 +217,17 @@ class LogAudits:
         ]
         if question.command is not None:
             entries = [entry for entry in entries if entry.command == question.command]
-        return {"entries": [entry.plain() for entry in entries], "unknownStreams": unknown}
+        return {"entries": [entry.to_json() for entry in entries], "unknownStreams": unknown}
 
-    async def _replay_state(self, log: Facts, question: AuditQuestion, moment: Moment, told: OnProgress) -> PastState:
+    async def _replay_state(
+        self, log: Facts, question: AuditQuestion, moment: Moment, on_progress: OnProgress
+    ) -> PastState:
         if question.command is not None:
             message = "a past state can be asked for a stream, an owner or the tenant, not for a command"
-            raise NotAsked(message)
+            raise InvalidQuestion(message)
         about = self._make_subject(question)
-        only = _OfTenant(log, question.tenant)
-        return await replay_state(only, self._partitions, about, moment, self._project, told)
+        only = _TenantReader(log, question.tenant)
+        return await replay_state(only, self._partitions, about, moment, self._project, on_progress)
 
     def _rank(self, query: str, memories: Sequence[PastRow], vectors: _VectorsByKey) -> list[tuple[float, PastRow]]:
         """Return the memories with their similarity, best first; of equal ones the query's own text, then by id."""
@@ -219,7 +235,7 @@ class LogAudits:
         hits = [(_similarity(wanted, vectors[row.key]), row) for row in memories]
         return sorted(hits, key=lambda hit: (-hit[0], hit[1].fields["content"] != query, str(hit[1].fields["id"])))
 
-    def _embed(self, memories: Sequence[PastRow], texts: Mapping[str, bytes], told: OnProgress) -> _VectorsByKey:
+    def _embed(self, memories: Sequence[PastRow], texts: Mapping[str, bytes], on_progress: OnProgress) -> _VectorsByKey:
         vectors: dict[bytes, Sequence[float]] = {}
         missing: dict[str, list[bytes]] = {}
         for row in memories:
@@ -232,7 +248,7 @@ class LogAudits:
             some = ordered[at : at + _BATCH]
             for text, vector in zip(some, self._embedder.embed(some), strict=True):
                 vectors |= dict.fromkeys(missing[text], vector)
-            told("embedding", min(at + _BATCH, len(ordered)), len(ordered))
+            on_progress("embedding", min(at + _BATCH, len(ordered)), len(ordered))
         now = time.monotonic()
         self._vectors.update({commitment: (now, vector) for commitment, vector in vectors.items()})
         self._let_go()
@@ -245,7 +261,7 @@ class LogAudits:
         self._vectors = dict(kept[-_KEPT:])
 
 
-class _OfTenant:
+class _TenantReader:
     """A log reader that shows the facts of one tenant only."""
 
     def __init__(self, log: Facts, tenant: str) -> None:
@@ -260,16 +276,16 @@ class _OfTenant:
 
 
 def _moment(text: str) -> Moment:
-    """Return the moment that a question names; a day by itself means all of it. Raises NotAsked."""
+    """Return the moment that a question names; a day by itself means all of it. Raises InvalidQuestion."""
     try:
         return Moment.parse(f"{text}T23:59:59.999999Z" if _DAY.fullmatch(text) else text)
     except ValueError:
         message = "asOf must be an ISO-8601 time or a position like 0:17"
-        raise NotAsked(message) from None
+        raise InvalidQuestion(message) from None
 
 
 def _list_erased(then: PastState) -> list[Json]:
-    return [lost.plain() for lost in then.lost]
+    return [lost.to_json() for lost in then.lost]
 
 
 def _similarity(one: Sequence[float], other: Sequence[float]) -> float:

@@ -21,7 +21,7 @@ from pydantic import ValidationError
 
 from mnemolog.cli.terminal import secret_file
 from mnemolog.cli.terminal.moments import instant
-from mnemolog.cli.terminal.options import add_common_options, as_json
+from mnemolog.cli.terminal.options import add_common_options, add_json_option
 from mnemolog.cli.terminal.tables import read_by_a_person, table
 from mnemolog.cli.token_names import make_token_id
 from mnemolog.domain.aggregates.access import (
@@ -40,7 +40,7 @@ from mnemolog.domain.aggregates.access import (
     RevokeKey,
     RevokeToken,
     TokenTarget,
-    speaks_for,
+    belongs_to_user,
     token_of,
     user_mark,
 )
@@ -93,7 +93,7 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
                 case "revoke":
                     text = await _revoke(hand, options)
                 case _:
-                    rows = await _valid(hand, options.kind, getattr(options, "user", None))
+                    rows = await _list_valid_credentials(hand, options.kind, getattr(options, "user", None))
                     if options.kind != "keys":
                         used = last_uses(await hand.usage.uses())
                         for row in rows:
@@ -201,7 +201,7 @@ def _uaa(options: argparse.Namespace, identifier: str, secret: str) -> str:
 async def _revoke(hand: Operator, options: argparse.Namespace) -> str:
     found = [
         row
-        for row in await _valid(hand, options.kind)
+        for row in await _list_valid_credentials(hand, options.kind)
         if row["id"] == options.id and options.tenant in {None, row["tenant"]}
     ]
     if len(found) != 1:
@@ -222,7 +222,7 @@ def _revocation(kind: str, identifier: str) -> Command:
             return RevokeKey(target=KeyTarget(key=identifier))
 
 
-async def _valid(hand: Operator, kind: str, user: str | None = None) -> list[dict[str, Any]]:
+async def _list_valid_credentials(hand: Operator, kind: str, user: str | None = None) -> list[dict[str, Any]]:
     """Return the valid credentials without secrets, of one user if one is given."""
     ask: dict[str, Callable[[], Awaitable[Sequence[Mapping[str, Any]]]]] = {
         "clients": hand.queries.all_clients,
@@ -230,7 +230,7 @@ async def _valid(hand: Operator, kind: str, user: str | None = None) -> list[dic
         "keys": hand.queries.all_keys,
     }
     rows = await ask[kind]()
-    rows = [dict(row) | ({"user": user} if user else {}) for row in rows if user is None or speaks_for(row, user)]
+    rows = [dict(row) | ({"user": user} if user else {}) for row in rows if user is None or belongs_to_user(row, user)]
     return [{name: value for name, value in row.items() if "sha256" not in name} for row in rows]
 
 
@@ -294,7 +294,7 @@ def add_credential_verbs(
     )
     for command, verb in ((create, "create"), (revoke, "revoke"), (listing, "list")):
         add_common_options(command)
-        as_json(command)
+        add_json_option(command)
         command.set_defaults(run=run_verb, kind=kind, verb=verb)
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import argparse
 
 from mnemolog.cli.access import add_credential_verbs, add_role_option
-from mnemolog.cli.terminal.options import add_subcommand, verbs
+from mnemolog.cli.terminal.options import add_subcommand, add_verbs
 from mnemolog.cli.terminal.tenant import add_tenant_option
 
 
 def add_clients(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog clients`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     create = add_subcommand(group, "create", "create a client, and print its secret once")
     add_tenant_option(create, "the tenant whose data the client may use")
     create.add_argument("--id", help="the client's id (default: a random one)")

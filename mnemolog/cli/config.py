@@ -10,7 +10,13 @@ import sys
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, runtime, verbs
+from mnemolog.cli.terminal.options import (
+    add_common_options,
+    add_json_option,
+    add_runtime_option,
+    add_subcommand,
+    add_verbs,
+)
 from mnemolog.runtime.settings.checks import LOOPBACK
 from mnemolog.runtime.settings.settings import MEANINGS, PREFIX, Settings
 
@@ -40,7 +46,7 @@ def _is_remote(url: str) -> bool:
 
 def add_config(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog config`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     show = add_subcommand(group, "show", "print every setting, its value and what it means; secrets are masked")
     check = add_subcommand(
         group, "check", "say what is wrong with the settings, without starting anything; exit code 2 if it is"
@@ -48,10 +54,10 @@ def add_config(parser: argparse.ArgumentParser) -> None:
     rules = add_subcommand(
         group, "rules", "print the rules that decisions are made under, as a line for MNEMOLOG_FORMER_RULES"
     )
-    as_json(show)
+    add_json_option(show)
     for command, run in ((show, _show), (check, _check), (rules, _rules)):
         add_common_options(command)
-        runtime(command, "what is to be started")
+        add_runtime_option(command, "what is to be started")
         command.set_defaults(run=run)
 
 

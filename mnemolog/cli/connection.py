@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from mnemolog.cli.terminal.options import add_common_options, as_json
+from mnemolog.cli.terminal.options import add_common_options, add_json_option
 from mnemolog.client import Memory
-from mnemolog.runtime.settings.environment import server_named
+from mnemolog.runtime.settings.environment import read_server_variables
 from mnemolog.runtime.settings.settings import Settings
 
 
@@ -21,12 +21,12 @@ def add_connection_options(parser: argparse.ArgumentParser, *, json: bool = True
     parser.add_argument("--tenant", help="the tenant in the data folder; only needed if it has several")
     add_common_options(parser)
     if json:
-        as_json(parser)
+        add_json_option(parser)
 
 
 def find_server(options: argparse.Namespace) -> str | None:
     """Return the URL of the server that is meant, or None for the data folder."""
-    return options.to or (None if options.data else server_named().url)
+    return options.to or (None if options.data else read_server_variables().url)
 
 
 def memory_exists(settings: Settings, options: argparse.Namespace) -> bool:

@@ -7,7 +7,7 @@ import asyncio
 import sys
 from dataclasses import replace
 
-from mnemolog.cli.terminal.options import add_common_options, runtime
+from mnemolog.cli.terminal.options import add_common_options, add_runtime_option
 from mnemolog.runtime.console.links import Links, only_tenant
 from mnemolog.runtime.data_folder import require_folder
 from mnemolog.runtime.deployment import operator
@@ -19,7 +19,7 @@ from mnemolog.runtime.settings.settings import Settings
 def add_console(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog console`."""
     add_common_options(parser)
-    runtime(parser, "what the server runs on")
+    add_runtime_option(parser, "what the server runs on")
     parser.add_argument("--tenant", help="the tenant to show (default: the only tenant that has credentials)")
     parser.set_defaults(run=_run)
 

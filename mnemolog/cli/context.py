@@ -13,7 +13,7 @@ from mnemolog.cli.memories import (
     print_row,
     warn_of_missing,
 )
-from mnemolog.cli.terminal.options import count
+from mnemolog.cli.terminal.options import parse_count
 from mnemolog.domain.text_files import text_of
 from mnemolog.runtime.settings.settings import Settings
 
@@ -21,7 +21,7 @@ from mnemolog.runtime.settings.settings import Settings
 def add_context(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog context`."""
     parser.add_argument("query", metavar="QUERY", help="the question; - reads standard input")
-    parser.add_argument("--budget", type=count, default=1_000, help="the most tokens (default 1000)")
+    parser.add_argument("--budget", type=parse_count, default=1_000, help="the most tokens (default 1000)")
     add_owner_options(parser)
     parser.set_defaults(run=run)
 

@@ -64,7 +64,7 @@ class DemoServer(NamedTuple):
     data: Path
 
 
-def story(server: DemoServer | ServerProcess) -> int:
+def run_story(server: DemoServer | ServerProcess) -> int:
     """Run the steps that work on any runtime, on a running server; return 0 if all succeeded."""
     sdks = _import_sdks()
     _say(f"1. A gateway of the distributed runtime: {server.url}")
@@ -212,7 +212,7 @@ def add_demo(parser: argparse.ArgumentParser) -> None:
 
 def _run_demo(settings: Settings, options: argparse.Namespace) -> int:
     if options.url:
-        return story(DemoServer(options.url.rstrip("/"), settings.data))
+        return run_story(DemoServer(options.url.rstrip("/"), settings.data))
     signal.signal(signal.SIGTERM, _exit_on_signal)
     return demo()
 

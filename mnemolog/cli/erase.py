@@ -8,14 +8,14 @@ import json
 import sys
 from collections.abc import Sequence
 
-from mnemolog.cli.terminal.options import add_subcommand, bind_command, verbs
+from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_command
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.runtime.bootstrap import open_services
 from mnemolog.runtime.deployment import deployment
 from mnemolog.runtime.operator import operator_context
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.context import Context
 from mnemolog.service.erasure import Erasure, ErasureRequest
@@ -48,9 +48,9 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
 
 async def wait_for_eraser(services: Services, ctx: Context) -> None:
     """Wait until what is being erased has left the facts."""
-    with Bar() as bar:
+    with ProgressBar() as bar:
         async for waiting in services.erasures.follow_eraser(ctx):
-            bar.tell("hidden and being erased", waiting, 0)
+            bar.update("hidden and being erased", waiting, 0)
 
 
 def _parse_requests(options: argparse.Namespace) -> Sequence[ErasureRequest]:
@@ -84,7 +84,7 @@ def _print_counts(options: argparse.Namespace, verb: str, counts: dict[str, int]
 
 def add_erase(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog erase`."""
-    group = verbs(parser, "WHAT")
+    group = add_verbs(parser, "WHAT")
     for kind, what in (
         ("memory", "memories by their ids"),
         ("message", "messages by their ids"),

@@ -8,11 +8,11 @@ import sys
 from pathlib import Path
 
 from mnemolog.audit.transfer.erasure_list import read, write
-from mnemolog.cli.terminal.options import add_common_options, add_subcommand, runtime, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_runtime_option, add_subcommand, add_verbs
 from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.deployment import open_audit_log, operator
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention.erasure_list import apply
 from mnemolog.runtime.settings.settings import Settings
 
@@ -20,9 +20,9 @@ from mnemolog.runtime.settings.settings import Settings
 async def write_list(settings: Settings, options: argparse.Namespace) -> int:
     """Write the list of a log's erasures."""
     created = to_text(now())
-    with Bar() as bar:
+    with ProgressBar() as bar:
         async with open_audit_log(settings) as here:
-            count = await write(here.log, here.partitions, options.file, created, bar.tell)
+            count = await write(here.log, here.partitions, options.file, created, bar.update)
     sys.stdout.write(f"{count:,} erasures, deletions and revocations as of {created} in {options.file}\n")
     return 0
 
@@ -30,16 +30,16 @@ async def write_list(settings: Settings, options: argparse.Namespace) -> int:
 async def apply_list(settings: Settings, options: argparse.Namespace) -> int:
     """Apply a list to the log of these settings."""
     erasures = read(options.file)
-    with Bar() as bar:
+    with ProgressBar() as bar:
         async with open_audit_log(settings) as here, operator(settings) as held:
-            done = await apply(here, held, erasures, bar.tell, force=options.force)
+            done = await apply(here, held, erasures, bar.update, force=options.force)
     sys.stdout.write(f"{done:,} things had come back and are erased again\n")
     return 0
 
 
 def add_erasures(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog erasures`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     listing = add_subcommand(group, "list", "write the list of a log's erasures; it contains ids and hashes, no texts")
     listing.add_argument("file", metavar="FILE", type=Path, help="where to write it; an existing list is replaced")
     applying = add_subcommand(group, "apply", "erase, hide and revoke in this log what is on an earlier or later list")
@@ -47,7 +47,7 @@ def add_erasures(parser: argparse.ArgumentParser) -> None:
     applying.add_argument("--force", action="store_true", help="apply it even if it is of another log")
     for command, run in ((listing, _run_list), (applying, _run_apply)):
         add_common_options(command)
-        runtime(command, "where the log is")
+        add_runtime_option(command, "where the log is")
         command.set_defaults(run=run)
 
 

@@ -58,10 +58,10 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
 def _start_bar(stack: ExitStack) -> Callable[[int, int], None] | None:
     if find_spec("rich") is None:  # an import to a server needs no extra
         return None
-    from mnemolog.runtime.process.progress_bar import Bar
+    from mnemolog.runtime.process.progress_bar import ProgressBar
 
-    bar = stack.enter_context(Bar())
-    return lambda done, total: bar.tell("importing kB", done // 1_000, total // 1_000) if total > _SMALL else None
+    bar = stack.enter_context(ProgressBar())
+    return lambda done, total: bar.update("importing kB", done // 1_000, total // 1_000) if total > _SMALL else None
 
 
 def _describe_report(report: ImportReport, *, dry_run: bool) -> Iterator[str]:

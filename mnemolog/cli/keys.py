@@ -10,7 +10,13 @@ from pathlib import Path
 
 from mnemolog.cli.access import run_verb
 from mnemolog.cli.terminal import secret_file
-from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, runtime, verbs
+from mnemolog.cli.terminal.options import (
+    add_common_options,
+    add_json_option,
+    add_runtime_option,
+    add_subcommand,
+    add_verbs,
+)
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.integrity.signatures import SigningKey
 from mnemolog.producers.signing import KeyFile, Signer, renewed
@@ -47,7 +53,7 @@ def renew(settings: Settings, options: argparse.Namespace) -> int:
 
 def add_keys(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog keys`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     create = add_subcommand(group, "create", "create a signing key, and print it once with its first grant")
     add_tenant_option(create, "the tenant whose commands the key signs")
     create.add_argument("--actor", required=True, help="the actor that the key signs for, such as agent/planner")
@@ -62,8 +68,8 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
     listing = add_subcommand(group, "list", "the valid keys")
     for command, verb in ((create, "create"), (revoke, "revoke"), (listing, "list")):
         add_common_options(command)
-        runtime(command, "where they are")
-        as_json(command)
+        add_runtime_option(command, "where they are")
+        add_json_option(command)
         command.set_defaults(run=run_verb, kind="keys", verb=verb)
     renewal = add_subcommand(group, "renew", "get the next grant of a key over HTTP, and write it into the key's file")
     renewal.add_argument("file", type=Path, metavar="FILE", help="what `keys create --json` printed")
@@ -73,7 +79,7 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
     authority = add_subcommand(
         group, "authority", "create the key that signs grants; it is printed once and not stored"
     )
-    as_json(authority)
+    add_json_option(authority)
     secret_file.add_out_option(authority)
     authority.set_defaults(run=_authority)
 

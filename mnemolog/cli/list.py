@@ -12,7 +12,7 @@ from mnemolog.cli.memories import (
     print_json,
     print_row,
 )
-from mnemolog.cli.terminal.options import count
+from mnemolog.cli.terminal.options import parse_count
 from mnemolog.client import Entry
 from mnemolog.runtime.settings.settings import Settings
 
@@ -22,7 +22,7 @@ def add_list(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--user", help="only this person's")
     parser.add_argument("--agent", help="only this agent's")
     parser.add_argument("--where", type=parse_object, metavar="JSON", help="a condition on the metadata")
-    parser.add_argument("--limit", type=count, default=sys.maxsize, help="the most results (default: all)")
+    parser.add_argument("--limit", type=parse_count, default=sys.maxsize, help="the most results (default: all)")
     add_connection_options(parser)
     parser.set_defaults(run=run)
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from mnemolog.audit.log_reader import pages
 from mnemolog.cli.terminal import tables
-from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, count, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_json_option, add_subcommand, add_verbs, parse_count
 from mnemolog.cli.terminal.tables import read_by_a_person
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.usage import UsageScope
@@ -79,7 +79,7 @@ def _print(records: Sequence[FactRecord], *, as_json: bool, seen: Counter[str]) 
         if watched:
             _print_fact(record)
         else:
-            text = json.dumps(_plain(record), ensure_ascii=False) if as_json else line(record)
+            text = json.dumps(_record_to_json(record), ensure_ascii=False) if as_json else line(record)
             sys.stdout.write(tables.escape_controls(text) + "\n")
     sys.stdout.flush()
 
@@ -113,20 +113,22 @@ def line(record: FactRecord) -> str:
     )
 
 
-def _plain(record: FactRecord) -> dict[str, Any]:
+def _record_to_json(record: FactRecord) -> dict[str, Any]:
     value = None if record.value is None else canonical_json.loads(record.value)
     return {"offset": record.offset, "key": record.key, "headers": dict(record.headers), "value": value}
 
 
 def add_log(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog log`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     show = add_subcommand(group, "show", "print the newest facts, or those of one stream")
     show.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name, or the id at its end")
-    show.add_argument("--last", type=count, default=20, metavar="N", help="how many of the newest facts (default 20)")
+    show.add_argument(
+        "--last", type=parse_count, default=20, metavar="N", help="how many of the newest facts (default 20)"
+    )
     show.add_argument("--follow", action="store_true", help="keep printing new facts")
     add_common_options(show)
-    as_json(show)
+    add_json_option(show)
     show.set_defaults(run=_run_log)
 
 

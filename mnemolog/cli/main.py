@@ -13,13 +13,13 @@ from importlib import import_module
 from pathlib import Path
 
 from mnemolog.cli.terminal.options import add_subcommand
-from mnemolog.cli.terminal.parser import Parser, as_meant, printable
+from mnemolog.cli.terminal.parser import Parser, configure_streams, normalize_arguments
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.runtime.monitoring import logs
 from mnemolog.runtime.process import setup, threads
-from mnemolog.runtime.process.extras import remedy
-from mnemolog.runtime.settings.loading import at_home, load
+from mnemolog.runtime.process.extras import explain_missing_module
+from mnemolog.runtime.settings.loading import expand_home, load
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.version import read_version
 
@@ -80,12 +80,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     Without `arguments`, use the process's own, and possibly end it here.
     """
-    given = as_meant(sys.argv[1:] if arguments is None else arguments, _COMMANDS)
-    printable(as_json="--json" in given)
+    given = normalize_arguments(sys.argv[1:] if arguments is None else arguments, _COMMANDS)
+    configure_streams(as_json="--json" in given)
     try:
         code = _run_command(given)
     except ModuleNotFoundError as error:
-        missing = remedy(error, worker=not {"topics", "worker"}.isdisjoint(given))
+        missing = explain_missing_module(error, worker=not {"topics", "worker"}.isdisjoint(given))
         if missing is None:
             raise
         sys.stderr.write(f"mnemolog: {missing}\n")
@@ -98,7 +98,7 @@ def _run_command(given: Sequence[str]) -> int:
     options = parser(given).parse_args(given)
     for name, value in vars(options).items():
         if isinstance(value, Path):
-            setattr(options, name, at_home(value))
+            setattr(options, name, expand_home(value))
     os.umask(0o077)  # files made here are readable by their owner only
     try:
         settings = _settings(options)

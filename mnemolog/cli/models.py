@@ -9,9 +9,9 @@ import sys
 import threading
 from dataclasses import replace
 
-from mnemolog.cli.terminal.options import add_common_options, add_subcommand, verbs
+from mnemolog.cli.terminal.options import add_common_options, add_subcommand, add_verbs
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime.process.setup import silence
+from mnemolog.runtime.process.setup import disable_onnx_telemetry
 from mnemolog.runtime.search.model import load_embedder, new_models
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
@@ -42,10 +42,10 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     if not has_files(model):
         message = f"MNEMOLOG_MODEL (or --model) is `{model}`, which has no files to export; name another model"
         raise BadConfiguration(message)
-    silence()
+    disable_onnx_telemetry()
     if options.attached:
         logging.getLogger("mnemolog").addHandler(logging.StreamHandler(sys.stdout))  # the server repeats it
-        threading.Thread(target=_end_with_the_pipe, daemon=True).start()
+        threading.Thread(target=_exit_with_parent, daemon=True).start()
     models = new_models(settings)
     try:
         prepare(model, models)
@@ -59,7 +59,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     return 0
 
 
-def _end_with_the_pipe() -> None:
+def _exit_with_parent() -> None:
     """End this process when the one that started it has ended."""
     sys.stdin.read()
     os._exit(1)
@@ -67,7 +67,7 @@ def _end_with_the_pipe() -> None:
 
 def add_models(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog models`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     download = add_subcommand(
         group, "get", "download the embedding model from the Hugging Face hub, or repair it, and prepare it"
     )

@@ -8,7 +8,14 @@ import json
 import sys
 from typing import Any
 
-from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, count, runtime, verbs
+from mnemolog.cli.terminal.options import (
+    add_common_options,
+    add_json_option,
+    add_runtime_option,
+    add_subcommand,
+    add_verbs,
+    parse_count,
+)
 from mnemolog.domain.codec import encode_outcome
 from mnemolog.domain.values.outcomes import Accepted, Rejected
 from mnemolog.domain.values.times import to_text
@@ -21,7 +28,7 @@ async def tail(settings: Settings, *, last: int, follow: bool, as_json: bool) ->
     """Print the newest outcomes, oldest first; with `follow`, continue until interrupted."""
     async for heard in deployment(settings).outcomes(last):
         for one in heard:
-            sys.stdout.write((json.dumps(_plain(one), ensure_ascii=False) if as_json else line(one)) + "\n")
+            sys.stdout.write((json.dumps(_outcome_to_json(one), ensure_ascii=False) if as_json else line(one)) + "\n")
         sys.stdout.flush()
         if not follow:
             break
@@ -42,22 +49,22 @@ def line(heard: PartitionOutcome) -> str:
             return f"{at:>12}  {outcome.command}  rejected  {reason}: {detail}"
 
 
-def _plain(heard: PartitionOutcome) -> dict[str, Any]:
+def _outcome_to_json(heard: PartitionOutcome) -> dict[str, Any]:
     value = json.loads(encode_outcome(heard.outcome).value)
     return {"command": heard.outcome.command, "partition": heard.partition, **value}
 
 
 def add_outcomes(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog outcomes`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     tail = add_subcommand(group, "tail", "print the newest outcomes")
     tail.add_argument(
-        "--last", type=count, default=20, metavar="N", help="how many of the newest outcomes (default 20)"
+        "--last", type=parse_count, default=20, metavar="N", help="how many of the newest outcomes (default 20)"
     )
     tail.add_argument("--follow", action="store_true", help="keep printing new outcomes")
-    runtime(tail, "where they are")
+    add_runtime_option(tail, "where they are")
     add_common_options(tail)
-    as_json(tail)
+    add_json_option(tail)
     tail.set_defaults(run=_run_tail)
 
 

@@ -12,7 +12,13 @@ from pathlib import Path
 from typing import Any
 
 from mnemolog.cli.erase import wait_for_eraser
-from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, runtime, verbs
+from mnemolog.cli.terminal.options import (
+    add_common_options,
+    add_json_option,
+    add_runtime_option,
+    add_subcommand,
+    add_verbs,
+)
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.person_copy import page
@@ -160,7 +166,7 @@ def _put(out: Path | None, text: str) -> None:
 
 def add_people(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog people`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     for verb, what in (
         ("list", "list everybody about whom data is stored, and how much"),
         ("show", "show what is stored about a person: agents, memory spaces, sessions, credentials"),
@@ -186,9 +192,9 @@ def add_people(parser: argparse.ArgumentParser) -> None:
                 "--key", dest="audit_key", metavar="FILE", help="the auditor's key for it, from `audit sign`"
             )
         if verb in {"list", "show", "erase"}:
-            as_json(command, "JSON Lines" if verb == "list" else "JSON")
+            add_json_option(command, "JSON Lines" if verb == "list" else "JSON")
         add_common_options(command)
-        runtime(command, "where it is")
+        add_runtime_option(command, "where it is")
         command.set_defaults(run=_run, verb=verb)
 
 

@@ -13,10 +13,16 @@ import os
 import sys
 from collections.abc import Sequence
 
-from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, runtime, verbs
+from mnemolog.cli.terminal.options import (
+    add_common_options,
+    add_json_option,
+    add_runtime_option,
+    add_subcommand,
+    add_verbs,
+)
 from mnemolog.runtime.deployment import deployment
 from mnemolog.runtime.ports import PartitionProgress
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.settings import Settings
 
 
@@ -26,7 +32,7 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
     if options.verb == "status":
         live, partitions = await where.read_view_status()
         return _print_status(partitions, live, as_json=options.json)
-    with Bar() as bar:
+    with ProgressBar() as bar:
         return await where.rebuild_views(bar, options.jobs or os.cpu_count() or 1, accept=options.accept)
 
 
@@ -43,7 +49,7 @@ def _print_status(partitions: Sequence[PartitionProgress], live: str, *, as_json
 
 def add_projections(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog projections`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     status = add_subcommand(group, "status", "print how far the views of each partition have come")
     rebuild = add_subcommand(group, "rebuild", "build the views again from the log; on Redis without a pause")
     rebuild.add_argument("--accept", action="store_true", help="use the new views even if they differ")
@@ -52,9 +58,9 @@ def add_projections(parser: argparse.ArgumentParser) -> None:
     )
     for command, verb in ((status, "status"), (rebuild, "rebuild")):
         add_common_options(command)
-        runtime(command, "where they are")
+        add_runtime_option(command, "where they are")
         command.set_defaults(run=_run_projections, verb=verb)
-    as_json(status)
+    add_json_option(status)
 
 
 def _run_projections(settings: Settings, options: argparse.Namespace) -> int:

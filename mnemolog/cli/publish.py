@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import IO
 
 from mnemolog.cli.terminal.json_lines import Document, documents
-from mnemolog.cli.terminal.options import add_common_options, as_json, count
+from mnemolog.cli.terminal.options import add_common_options, add_json_option, parse_count
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.codec import command_headers, command_value
 from mnemolog.domain.integrity import canonical_json
@@ -46,8 +46,8 @@ from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder, SequencingLock
 from mnemolog.runtime.embedded.operator import decide_all, finish_erasures
 from mnemolog.runtime.embedded.views import open_views
-from mnemolog.runtime.process.progress_bar import Bar
-from mnemolog.runtime.settings.loading import at_home
+from mnemolog.runtime.process.progress_bar import ProgressBar
+from mnemolog.runtime.settings.loading import expand_home
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.runtime.settings.tls import kafka_options
 
@@ -179,7 +179,7 @@ class _Line:
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
     """Publish a file; return 1 if a line was refused or the run was not completed."""
-    options.file = options.file if options.file == "-" else str(at_home(options.file))
+    options.file = options.file if options.file == "-" else str(expand_home(options.file))
     report = PublishReport(following=options.start)
     complaints: list[str] = []
     try:
@@ -187,14 +187,14 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
             lines = _open_input(options.file, held)
             whole = _length(options.file)
             publisher = held.enter_context(_publisher(settings, options))
-            bar = held.enter_context(Bar())
+            bar = held.enter_context(ProgressBar())
             name = options.name or ("-" if options.file == "-" else Path(options.file).name)
             found = documents(lines_of(lines, options.encoding or ""))
             for chunk in _await_outcomes(publisher, _publish_chunks(publisher, found, name, options.start)):
                 for line, outcome in chunk:
                     _count(report, complaints, line, outcome)
                 if whole > _CHUNK:
-                    bar.tell("published", report.following - options.start, max(0, whole - options.start + 1))
+                    bar.update("published", report.following - options.start, max(0, whole - options.start + 1))
     except Malformed as error:
         message = f"{options.file} cannot be read: {error}"
         raise BadConfiguration(message) from None
@@ -384,7 +384,9 @@ def add_publish(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--encoding", type=_parse_encoding, help="the file's encoding, if it is not UTF-8 or UTF-16")
     parser.add_argument("--name", help="the run's name, part of the lines' keys (default: the file's name)")
-    parser.add_argument("--from", dest="start", type=count, default=1, metavar="N", help="the first line to publish")
+    parser.add_argument(
+        "--from", dest="start", type=parse_count, default=1, metavar="N", help="the first line to publish"
+    )
     add_common_options(parser)
-    as_json(parser)
+    add_json_option(parser)
     parser.set_defaults(run=run)

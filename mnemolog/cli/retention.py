@@ -11,14 +11,14 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from mnemolog.audit.proof.erasure_receipt import not_cleaned
+from mnemolog.audit.proof.erasure_receipt import find_uncleaned
 from mnemolog.cli.terminal.moments import instant
-from mnemolog.cli.terminal.options import add_subcommand, bind_command, verbs
+from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_command
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.runtime.deployment import deployment, open_audit_log, operator
 from mnemolog.runtime.operator import CommandRejected, Operator
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.nights import NIGHTS, report_nights
 from mnemolog.runtime.retention.people import PeopleUpkeep
@@ -81,8 +81,8 @@ def _row(tenant: str | None, kind: str, count: int, since: int | None) -> dict[s
 
 async def _scan_topics(settings: Settings) -> Sequence[NotPurged]:
     async with open_audit_log(settings) as here:
-        with Bar() as bar:
-            facts = [await not_cleaned(here.log, partition, bar.tell) for partition in range(here.partitions)]
+        with ProgressBar() as bar:
+            facts = [await find_uncleaned(here.log, partition, bar.update) for partition in range(here.partitions)]
         kept, oldest = 0, []
         for partition in range(here.partitions):
             first, following = await here.log.bounds(partition)
@@ -107,12 +107,12 @@ async def retention(settings: Settings, options: argparse.Namespace) -> int:
         if as_of > now() and not options.dry_run:
             message = "--as-of lies in the future: nothing can be deleted before its time; add --dry-run to count"
             raise CommandRejected(message)
-        with Bar() as bar:
+        with ProgressBar() as bar:
             done: dict[str, int] = defaultdict(int)
 
             def tell(tenant: str, category: str, count: int) -> None:
                 done[f"{tenant} {category}"] += count
-                bar.tell(f"{tenant} {category}", done[f"{tenant} {category}"], 0)
+                bar.update(f"{tenant} {category}", done[f"{tenant} {category}"], 0)
 
             worker = Retention(
                 held.due,
@@ -152,7 +152,7 @@ def _print_counts(counts: Counts, refused: Counts, as_of: int, *, dry: bool, as_
 
 def add_retention(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog retention`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     sweep = add_subcommand(
         group, "sweep", "delete now what has expired under the policies; the server does so every night"
     )

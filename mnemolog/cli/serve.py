@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from mnemolog.cli.terminal.options import add_common_options, runtime
+from mnemolog.cli.terminal.options import add_common_options, add_runtime_option
 from mnemolog.runtime.deployment import serve
 from mnemolog.runtime.settings.settings import Settings
 
@@ -20,7 +20,7 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
         const=True,
         help="accept requests without credentials; for local development only",
     )
-    runtime(parser, "what it runs on")
+    add_runtime_option(parser, "what it runs on")
     parser.set_defaults(run=_run_serve)
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import argparse
 
 from mnemolog.cli.access import add_credential_verbs, add_role_option
-from mnemolog.cli.terminal.options import add_subcommand, verbs
+from mnemolog.cli.terminal.options import add_subcommand, add_verbs
 from mnemolog.cli.terminal.tenant import add_tenant_option
 
 
 def add_tokens(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog tokens`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     create = add_subcommand(group, "create", "create an API token, and print it once")
     add_tenant_option(create, "the tenant whose data the token gives access to")
     create.add_argument("--name", help="its id, shown as the author of its writes for ever: name a program, no person")

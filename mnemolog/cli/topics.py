@@ -27,7 +27,7 @@ from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.errors import KafkaError, for_code
 
 from mnemolog.audit.transfer.copying import PartitionedLog, move
-from mnemolog.cli.terminal.options import add_subcommand, as_json, count, verbs
+from mnemolog.cli.terminal.options import add_json_option, add_subcommand, add_verbs, parse_count
 from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
@@ -35,7 +35,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.domain.values.topics import DEAD_LETTERS
 from mnemolog.runtime.distributed.clients import cluster
 from mnemolog.runtime.distributed.topic_settings import IN_SYNC, TopicSpec, advice, declare_topics, differences
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.inbox.offsets import wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
@@ -209,11 +209,13 @@ async def _copy_topics(old: Cluster, new: Cluster) -> tuple[int, int]:
     source, target = KafkaLog(old), KafkaLog(new)
     before, after = KafkaUsage(old), KafkaUsage(new)
     try:
-        with Bar() as bar:
+        with ProgressBar() as bar:
             await source.start()
             await target.start()
             await wait_forwarded(old, 0)  # the inbox is not copied
-            facts = await move(PartitionedLog(source, old.partitions), PartitionedLog(target, new.partitions), bar.tell)
+            facts = await move(
+                PartitionedLog(source, old.partitions), PartitionedLog(target, new.partitions), bar.update
+            )
             records = await before.records(UsageFilter())
             await after.write(records)
             await after.write_uses(await before.uses())
@@ -225,14 +227,14 @@ async def _copy_topics(old: Cluster, new: Cluster) -> tuple[int, int]:
 
 def add_topics(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog topics`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     create = add_subcommand(group, "create", "create missing topics; existing ones are never changed")
     check = add_subcommand(group, "check", "compare the cluster with the declaration; exit code 1 if anything differs")
     show = add_subcommand(group, "show", "print the topics in the cluster, with their effective settings")
     letters = add_subcommand(
         group, "dead-letters", "print the newest records that were refused: their place and the reason"
     )
-    letters.add_argument("--last", type=count, default=20, metavar="N", help="how many (default 20)")
+    letters.add_argument("--last", type=parse_count, default=20, metavar="N", help="how many (default 20)")
     for command, verb in ((create, "create"), (check, "check"), (show, "show"), (letters, "dead-letters")):
         command.add_argument("--kafka", metavar="SERVERS", help="bootstrap servers, host:port, separated by commas")
         command.add_argument("--partitions", metavar="N", help="partitions of every topic, a power of two")
@@ -263,7 +265,7 @@ def add_topics(parser: argparse.ArgumentParser) -> None:
             help="a setting that a managed service does not let you choose, such as compression.type; may be repeated",
         )
     for command in (check, show, letters):
-        as_json(command)
+        add_json_option(command)
 
 
 def _run_topics(settings: Settings, options: argparse.Namespace) -> int:

@@ -12,7 +12,14 @@ import sys
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
-from mnemolog.cli.terminal.options import add_common_options, add_subcommand, as_json, count, runtime, verbs
+from mnemolog.cli.terminal.options import (
+    add_common_options,
+    add_json_option,
+    add_runtime_option,
+    add_subcommand,
+    add_verbs,
+    parse_count,
+)
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.edge_index.folder import Identity, identity_in
 from mnemolog.projections.edge_index.index import EdgeVectors
@@ -20,14 +27,14 @@ from mnemolog.projections.edge_index.migration import (
     drop,
     hand_over,
     is_ready,
-    left_beside,
+    list_pending_indexes,
     locate_other_index,
     mark_ready,
 )
 from mnemolog.projections.vectors.reindexing import Index, IndexComparison, Reindexer
 from mnemolog.runtime.data_folder import Folder, require_folder
 from mnemolog.runtime.embedded.views import open_views
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.search.model import load_embedder, load_indexed
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
@@ -51,8 +58,8 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
         stack.push_async_callback(log.close)
         stack.push_async_callback(store.close)
         old = await _open_current_index(settings, folder, stack)
-        with Bar() as bar:
-            work = Reindexer(log, store, 1, bar.tell, 0)
+        with ProgressBar() as bar:
+            work = Reindexer(log, store, 1, bar.update, 0)
             new = Index(vectors, embedder)
             await work.fill(new)
             compared = await work.compare(new, old)
@@ -64,7 +71,7 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
 
 
 def _drop_in_folder(folder: Folder) -> int:
-    left = left_beside(folder.vectors)
+    left = list_pending_indexes(folder.vectors)
     for made in left:
         drop(made)
         sys.stdout.write(f"{made} is dropped\n")
@@ -107,20 +114,22 @@ def _print_comparison(compared: IndexComparison, model: str, *, ready: bool) -> 
 
 def add_vectors(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog vectors`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     migrate = add_subcommand(group, "migrate", "build an index for another model beside the current one, then use it")
     migrate.add_argument("--model", required=True, help="the embedding model, as MNEMOLOG_MODEL would name it")
     migrate.add_argument("--accept", action="store_true", help="use the new index even if it finds less")
     migrate.add_argument("--drop", action="store_true", help="only remove indexes that are not in use")
     add_common_options(migrate)
-    runtime(migrate, "where the index is")
+    add_runtime_option(migrate, "where the index is")
     migrate.set_defaults(run=_run_vectors)
     recall = add_subcommand(
         group, "recall", "measure how much a Qdrant server's approximate index finds, for the largest owners"
     )
-    recall.add_argument("--samples", type=count, default=50, metavar="N", help="queries of each kind (default 50)")
+    recall.add_argument(
+        "--samples", type=parse_count, default=50, metavar="N", help="queries of each kind (default 50)"
+    )
     add_common_options(recall)
-    as_json(recall)
+    add_json_option(recall)
     recall.set_defaults(run=_run_recall)
 
 

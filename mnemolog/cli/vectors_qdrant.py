@@ -13,15 +13,21 @@ from dataclasses import asdict, replace
 from qdrant_client import AsyncQdrantClient
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.embedding.model_files import as_indexed
-from mnemolog.projections.qdrant_index.client import Collection, as_made, drop_others, models_in, resolve_alias
+from mnemolog.projections.embedding.model_files import pin_indexed_revision
+from mnemolog.projections.qdrant_index.client import (
+    Collection,
+    drop_others,
+    models_in,
+    resolve_alias,
+    resolve_collection,
+)
 from mnemolog.projections.qdrant_index.index import EXACT_UP_TO
 from mnemolog.projections.qdrant_index.migration import IndexedModel, Migration, MigrationResult
-from mnemolog.projections.qdrant_index.recall import recalls
+from mnemolog.projections.qdrant_index.recall import measure_recalls
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.runtime.distributed.clients import app_name, cluster, store
 from mnemolog.runtime.distributed.qdrant import create_qdrant_client, describe_collection
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.search.model import load_embedder, load_indexed
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.kafka import KafkaLog
@@ -45,19 +51,19 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
         if now == new.collection.name:
             sys.stdout.write(f"{new.embedder.model} is the current model already\n")
             return 0
-        used = as_indexed(settings.model, await models_in(client, app_name(settings)))
+        used = pin_indexed_revision(settings.model, await models_in(client, app_name(settings)))
         old = await _model(settings, used, client)
         log, views = await stack.enter_async_context(_open_sources(settings))
-        with Bar() as bar:
+        with ProgressBar() as bar:
             known = old if old.collection.name == now else None
-            migration = Migration(client, log, views, known, new, settings.partitions, bar.tell)
+            migration = Migration(client, log, views, known, new, settings.partitions, bar.update)
             return _print_migration(await migration.run(accept=options.accept), options.model)
 
 
 async def _model(settings: Settings, name: str, client: AsyncQdrantClient) -> IndexedModel:
     embedder = load_embedder(replace(settings, model=name))
     wanted = describe_collection(settings, embedder)
-    return IndexedModel(embedder, await as_made(client, wanted))
+    return IndexedModel(embedder, await resolve_collection(client, wanted))
 
 
 @asynccontextmanager
@@ -120,7 +126,7 @@ async def measure_recall(settings: Settings, options: argparse.Namespace) -> int
     try:
         embedder = load_indexed(settings, await models_in(client, app_name(settings)))
         collection = describe_collection(settings, embedder)
-        found = await recalls(client, await as_made(client, collection), samples=options.samples)
+        found = await measure_recalls(client, await resolve_collection(client, collection), samples=options.samples)
     finally:
         await client.close()
     if options.json:

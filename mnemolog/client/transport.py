@@ -68,9 +68,9 @@ def open_transport(
 ) -> Transport:
     """Return the connection to a folder or a server. Raises Invalid, Unavailable."""
     if where is None or token is None:
-        from mnemolog.runtime.settings.environment import server_named
+        from mnemolog.runtime.settings.environment import read_server_variables
 
-        named = server_named()
+        named = read_server_variables()
         where = named.url if where is None else where
         token = named.token if token is None else token
     if not where:

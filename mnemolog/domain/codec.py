@@ -267,7 +267,7 @@ def encode_outcome(outcome: Outcome) -> OutcomeRecord:
                 value["existing"] = existing
     if outcome.source is not None:
         value["source"] = str(outcome.source)
-    return OutcomeRecord(outcome.command, canonical_json.plain(value), outcome)
+    return OutcomeRecord(outcome.command, canonical_json.dumps_without_fractions(value), outcome)
 
 
 def is_rejection(record: OutcomeRecord) -> bool:

@@ -32,7 +32,7 @@ from mnemolog.domain.erasure import space as space_erasure
 from mnemolog.domain.erasure.ranges import Erase, EraseRange, in_window
 from mnemolog.domain.idempotency import OPENS, same_deed, same_parts, same_target
 from mnemolog.domain.integrity import hash_chain
-from mnemolog.domain.integrity.signatures import flaw
+from mnemolog.domain.integrity.signatures import find_signature_flaw
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Accepted, Landed, Reason, Rejected
@@ -132,7 +132,7 @@ def decide(
     if slot != envelope.slot:
         return Rejected(Reason.MISROUTED, f"this command belongs to slot {slot}, not {envelope.slot}")
     said = (envelope.id, envelope.command.TYPE, envelope.tenant, envelope.actor)
-    if why := flaw(said, envelope.proof, at, rules):
+    if why := find_signature_flaw(said, envelope.proof, at, rules):
         return Rejected(Reason.UNSIGNED, why)
     case = DecisionContext(
         envelope.id, envelope.tenant, envelope.actor, slot, envelope.secret, envelope.command, at, rules

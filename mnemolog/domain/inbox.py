@@ -14,7 +14,7 @@ from mnemolog.domain import cloud_event
 from mnemolog.domain.aggregates import memory, message, session_commands, space
 from mnemolog.domain.codec import Envelope, trace_of
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.integrity.signatures import RESERVED, flaw, proof_of
+from mnemolog.domain.integrity.signatures import RESERVED, find_signature_flaw, proof_of
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.ids import command_id
@@ -49,7 +49,7 @@ def admit_record(record: CommandRecord, secret: bytes, rules: Rules) -> Envelope
     if not isinstance(command.target, _AGENT_TARGETS):
         return Rejected(Reason.INVALID, "the inbox takes only commands about memories, messages, spaces and sessions")
     proof = proof_of(record.headers, record.value)
-    if why := flaw((event.id, event.type, tenant, event.source), proof, record.time, rules):
+    if why := find_signature_flaw((event.id, event.type, tenant, event.source), proof, record.time, rules):
         return Rejected(Reason.UNSIGNED, why)
     identifier = command_id(tenant, event.source, event.id)
     slot = slot_of_command(tenant, identifier, command)

@@ -23,13 +23,13 @@ class _Text(NamedTuple):
     original: bool = False
 
 
-class _Meant(NamedTuple):
+class _IntendedState(NamedTuple):
     """A memory as its writers meant it. Before its first fact it is as good as undone."""
 
     text: _Text = _Text()
     standing: Standing = "undone"
 
-    def equals(self, other: _Meant) -> bool:
+    def equals(self, other: _IntendedState) -> bool:
         return self == other or self.standing == other.standing == "undone"
 
 
@@ -43,8 +43,8 @@ class Reversal(NamedTuple):
 
 def reverse(facts: Sequence[Fact], selected: Callable[[Fact], bool]) -> Reversal:
     """Take back the `selected` ones of all facts of a memory."""
-    now, overwritten, tainted = _Meant(), False, False
-    writes: list[tuple[_Meant, _Meant]] = []
+    now, overwritten, tainted = _IntendedState(), False, False
+    writes: list[tuple[_IntendedState, _IntendedState]] = []
     versions = set()
     for fact in facts:
         if (after := _apply(now, fact.payload)) is not None:
@@ -63,11 +63,13 @@ def reverse(facts: Sequence[Fact], selected: Callable[[Fact], bool]) -> Reversal
     return Reversal(_make_steps(facts, now, target), conflict, frozenset(versions))
 
 
-def _apply(meant: _Meant, payload: Payload) -> _Meant | None:
+def _apply(meant: _IntendedState, payload: Payload) -> _IntendedState | None:
     """Return the memory after a fact; None if no caller meant that fact."""
     match payload:
         case MemoryAdded():
-            return _Meant(_Text(payload.content, payload.metadata, payload.expires, bool(payload.learned)), "current")
+            return _IntendedState(
+                _Text(payload.content, payload.metadata, payload.expires, bool(payload.learned)), "current"
+            )
         case MemoryUpdated():
             fields = {name: value for name, value in dump_given(payload).items() if name in _Text._fields}
             return meant._replace(text=meant.text._replace(**fields | {"original": payload.original}))
@@ -75,12 +77,12 @@ def _apply(meant: _Meant, payload: Payload) -> _Meant | None:
             return meant._replace(standing=why)
         case MemoryRestored(instead_of=None):
             text = meant.text if payload.expires else meant.text._replace(expires=None)
-            return _Meant(text, "kept" if payload.kept else "current")
+            return _IntendedState(text, "kept" if payload.kept else "current")
         case _:
             return None
 
 
-def _make_steps(facts: Sequence[Fact], now: _Meant, target: _Meant) -> list[SetText | SetStanding]:
+def _make_steps(facts: Sequence[Fact], now: _IntendedState, target: _IntendedState) -> list[SetText | SetStanding]:
     identifier, version = facts[-1].subject, facts[-1].version + 1
     steps: list[SetText | SetStanding] = []
     if target.standing != "undone" and target.text != now.text:

@@ -11,7 +11,7 @@ from unicodedata import east_asian_width
 
 from mnemolog.extraction.pieces import Line
 from mnemolog.projections.words.stop_words import is_stop_word
-from mnemolog.projections.words.terms import TEXT_BITS, plain, terms
+from mnemolog.projections.words.terms import TEXT_BITS, normalize_text, terms
 
 _CITATIONS = 5
 _LONGEST_WORD = 16
@@ -22,7 +22,7 @@ class Citer:
 
     def __init__(self, lines: Sequence[Line]) -> None:
         self._own = [(line.number, _find_terms(line.text)) for line in lines if line.by == "user"]
-        names = (word for line in lines for word in plain(line.name or "").split())
+        names = (word for line in lines for word in normalize_text(line.name or "").split())
         self._speakers = {"user", "assistant", *names}
 
     def cite(self, sentence: str) -> list[int]:
@@ -35,7 +35,7 @@ class Citer:
         return sorted({number for number, score in scores if score == best > 0})[-_CITATIONS:]
 
     def _is_telling(self, word: str) -> bool:
-        bare = plain(word).replace("\u2019", "'").strip(punctuation).removesuffix("'s")
+        bare = normalize_text(word).replace("\u2019", "'").strip(punctuation).removesuffix("'s")
         return bare not in self._speakers and not is_stop_word(word)
 
 

@@ -47,7 +47,7 @@ _SCHEMA = {
 DropReason = Literal["unsupported", "known", "too long", "too many"]
 
 
-class Finding(NamedTuple):
+class ExtractedSentence(NamedTuple):
     """A sentence with the numbers of the lines that it cites, or the reason for which it is dropped."""
 
     text: str
@@ -63,7 +63,9 @@ class _Answer(BaseModel):
     memories: list[str | _Wrapped]  # without a schema, many models make an object of each
 
 
-async def read_piece(reader: Reader, lines: Sequence[Line], meter: Meter, custom: str | None = None) -> list[Finding]:
+async def read_piece(
+    reader: Reader, lines: Sequence[Line], meter: Meter, custom: str | None = None
+) -> list[ExtractedSentence]:
     """Return the model's sentences, each once. `custom` are further instructions.
 
     Raises ModelUnavailable, InvalidAnswer.
@@ -77,12 +79,12 @@ async def read_piece(reader: Reader, lines: Sequence[Line], meter: Meter, custom
     for nth, text in enumerate(list(sentences.values())[: 2 * SENTENCE_LIMIT]):
         if len(text) > SENTENCE_LENGTH or nth >= SENTENCE_LIMIT:
             findings.append(
-                Finding(text[:SENTENCE_LENGTH], dropped="too many" if nth >= SENTENCE_LIMIT else "too long")
+                ExtractedSentence(text[:SENTENCE_LENGTH], dropped="too many" if nth >= SENTENCE_LIMIT else "too long")
             )
             continue
         copied = any(word in text.lower() and word not in said for word in _EXAMPLE_WORDS)
         cites = [] if copied else citer.cite(text)
-        findings.append(Finding(text, cites, None if cites else "unsupported"))
+        findings.append(ExtractedSentence(text, cites, None if cites else "unsupported"))
     return findings
 
 

@@ -32,7 +32,7 @@ from mnemolog.gateway.call import (
     Gateway,
 )
 from mnemolog.gateway.console import files
-from mnemolog.gateway.console.door import API, ConsoleAuth
+from mnemolog.gateway.console.auth import API, ConsoleAuth
 from mnemolog.gateway.datarobot.routes import DATAROBOT
 from mnemolog.gateway.mcp.route import MCP
 from mnemolog.gateway.middleware import ROUTE, NormalizePath
@@ -176,11 +176,11 @@ def operations() -> tuple[Operation, ...]:
 
 def _console(gateway: Gateway) -> list[Route]:
     """Return the console's files and the API routes that it calls, which have the same handlers and rights."""
-    door = ConsoleAuth(gateway)
+    console = ConsoleAuth(gateway)
     asked = (*NATIVE, *SAP, *AUDIT, *CHANGES, *OVERVIEW, *FORGETTING, *PEOPLE)
     mounted = [replace(one, path=API + one.path) for one in asked if one.entrance != "open"]
     headers = {**files.HEADERS, "cache-control": "no-store"}
-    return [*files.routes(), *_routes(gateway, [*door.operations(), *mounted], door.identify_caller, headers)]
+    return [*files.routes(), *_routes(gateway, [*console.operations(), *mounted], console.identify_caller, headers)]
 
 
 def _routes(

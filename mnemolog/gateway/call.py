@@ -23,7 +23,7 @@ from mnemolog.domain.values.rules import COMMAND_LIMIT
 from mnemolog.domain.values.schema import Command
 from mnemolog.gateway.auth.oidc import Issuer
 from mnemolog.gateway.auth.rate_limit import Limits
-from mnemolog.gateway.auth.refusals import Refusals
+from mnemolog.gateway.auth.refusals import RefusalLog
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.ownership import require_owner
 from mnemolog.service.ports import Ports
@@ -92,7 +92,7 @@ class Gateway:
     redeem_link: RedeemLink | None = None
     changes: Changes | None = None
     oversight: Oversight | None = None
-    refusals: Refusals = field(default_factory=Refusals)
+    refusals: RefusalLog = field(default_factory=RefusalLog)
     integrity: ReadIntegrity | None = None
 
     @property

@@ -74,7 +74,7 @@ async def ready(call: Call) -> Response:
     reasons = await call.ports.ready()
     if reasons:
         return answer({"status": "not ready", "reasons": dict(reasons)}, 503)
-    behind = call.ports.search.behind()
+    behind = call.ports.search.explain_lag()
     said = await integrity(call)
     return answer(
         {"status": "ready"} | ({"behind": {"search": behind}} if behind else {}) | ({"integrity": said} if said else {})

@@ -2,7 +2,7 @@
 
 1. A request is reported under its route's template, never its path, because paths contain ids.
 2. If a request is traced, the commands that it sends carry its span, which is a child of the caller's.
-3. Until the gateway is ready, `Gate` passes on only requests for health and metrics.
+3. Until the gateway is ready, `ReadinessGate` passes on only requests for health and metrics.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _QUIET = ("/health/", "/metrics")
 _BROKEN = 500
 
 
-class Watched(Protocol):
+class ObservedRequest(Protocol):
     """A request in progress."""
 
     @property
@@ -39,7 +39,7 @@ class Watched(Protocol):
 class Watcher(Protocol):
     """Records requests."""
 
-    def start_request(self, trace: str, *, traced: bool) -> Watched:
+    def start_request(self, trace: str, *, traced: bool) -> ObservedRequest:
         """Record the start of a request, with its traceparent if it has one, and whether to trace it."""
         ...
 
@@ -111,7 +111,7 @@ _ALWAYS = ("/health/", "/metrics")
 _AWAY = "this gateway has not reached Kafka yet, so it cannot tell what is true; try again shortly"
 
 
-class Gate:
+class ReadinessGate:
     """Middleware that refuses requests until the gateway is ready, because reads could miss data before that."""
 
     def __init__(self, app: ASGIApp, opened: Callable[[], bool]) -> None:

@@ -57,8 +57,8 @@ async def body(request: Request, limit: int) -> bytes:
     raw = await _read_body(request, limit)
     packed = request.headers.get("content-encoding", "").strip().lower()
     if packed not in {"", "identity"}:
-        raw = _unpacked(raw, packed, limit)
-    raw = _in_utf_8(raw, request.headers.get("content-type", ""))
+        raw = _decompress_body(raw, packed, limit)
+    raw = _convert_to_utf_8(raw, request.headers.get("content-type", ""))
     if _count_brackets(raw) > MAX_CONTAINERS and _count_brackets(_STRING.sub(b"", raw)) > MAX_CONTAINERS:
         raise Problem(
             Reason.TOO_LARGE, f"the body has more than {MAX_CONTAINERS} objects and arrays; send less at once"
@@ -70,7 +70,7 @@ def _count_brackets(raw: bytes) -> int:
     return raw.count(b"[") + raw.count(b"{")
 
 
-def _unpacked(raw: bytes, packed: str, limit: int) -> bytes:
+def _decompress_body(raw: bytes, packed: str, limit: int) -> bytes:
     """Return the unpacked body. Raises Problem."""
     if packed not in _PACKED:
         detail = f"Content-Encoding {packed[:_SHOWN]!r} is not taken here; send gzip, deflate or none"
@@ -81,7 +81,7 @@ def _unpacked(raw: bytes, packed: str, limit: int) -> bytes:
             one = zlib.decompressobj(_EITHER if packed != "deflate" or raw[:1] == b"\x78" else _BARE)
             found += one.decompress(raw, limit + 1 - len(found))
             if len(found) > limit:
-                raise Problem(Reason.TOO_LARGE, _too_long(limit))
+                raise Problem(Reason.TOO_LARGE, _describe_too_long(limit))
             if not one.eof:
                 message = "it ends too early"
                 raise zlib.error(message)  # noqa: TRY301 -- handled like zlib's own errors
@@ -94,7 +94,7 @@ def _unpacked(raw: bytes, packed: str, limit: int) -> bytes:
     raise Problem(Reason.TOO_LARGE, f"the body has more than {MAX_MEMBERS} compressed members; compress it as a whole")
 
 
-def _in_utf_8(raw: bytes, content_type: str) -> bytes:
+def _convert_to_utf_8(raw: bytes, content_type: str) -> bytes:
     """Return a text in UTF-8, converted from the named or detected encoding. Raises Problem."""
     named = _CHARSET.search(content_type)
     charset = named[1].lower() if named else ""
@@ -119,7 +119,7 @@ def _is_utf_8(raw: bytes) -> bool:
     return True
 
 
-def _too_long(limit: int) -> str:
+def _describe_too_long(limit: int) -> str:
     return f"the body is longer than {limit} bytes; send less at once"
 
 
@@ -140,7 +140,7 @@ async def _read_body(request: Request, limit: int) -> bytes:
             raise invalid(message, "body") from None
         if size <= limit:
             return bytes(chunks)
-    raise Problem(Reason.TOO_LARGE, _too_long(limit))
+    raise Problem(Reason.TOO_LARGE, _describe_too_long(limit))
 
 
 async def parse_body(call: Call, limit: int | None = None) -> dict[str, Any]:

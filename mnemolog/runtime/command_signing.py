@@ -33,7 +33,7 @@ NO_AUTHORITY = (
 )
 
 
-class Granted(NamedTuple):
+class IssuedGrant(NamedTuple):
     """A grant as text, and its end."""
 
     grant: str
@@ -87,7 +87,7 @@ class Signatory:
             self._grants[tenant, actor] = grant, at + self._lifetime // 2
         return signed_headers(self._key(), grant, headers, value, to_text(at))
 
-    def grant(self, tenant: str, actor: str, identifier: str, key: str) -> Granted:
+    def grant(self, tenant: str, actor: str, identifier: str, key: str) -> IssuedGrant:
         """Grant a public key, starting now.
 
         Raises BadConfiguration without an authority, ValueError if names are too long.
@@ -95,7 +95,7 @@ class Signatory:
         if self._authority is None:
             raise BadConfiguration(NO_AUTHORITY)
         ends = to_text(self._clock() + self._lifetime)
-        return Granted(grant_text(self._authority, tenant, actor, identifier, key, ends), ends)
+        return IssuedGrant(grant_text(self._authority, tenant, actor, identifier, key, ends), ends)
 
     def signer(self, tenant: str, actor: str) -> Signer | None:
         """Return a signer for a publisher that the operator runs, or None if commands need not be signed."""

@@ -140,7 +140,7 @@ _KEEP_ALIVE = 300
 """Seconds that an idle connection stays open. SDKs report an error if it closes while they send a request."""
 
 
-def behind_proxies(app: ASGIApp) -> ASGIApp:
+def trust_proxy_headers(app: ASGIApp) -> ASGIApp:
     """Let uvicorn read the client's address from proxy headers, but only if there are any, because that takes time."""
     proxied: Any = ProxyHeadersMiddleware(cast("Any", app), os.environ.get("FORWARDED_ALLOW_IPS", _THIS_MACHINE))
 
@@ -187,7 +187,7 @@ def http_server(app: ASGIApp) -> uvicorn.Server:
     """Return a server for an app. From now on, SIGTERM ends it, even before it serves."""
     server = QuietServer(
         uvicorn.Config(
-            behind_proxies(app),
+            trust_proxy_headers(app),
             http=Heads,
             ws="none",
             proxy_headers=False,
@@ -208,7 +208,7 @@ def http_server(app: ASGIApp) -> uvicorn.Server:
     return server
 
 
-def for_pages(app: ASGIApp, settings: Settings) -> ASGIApp:
+def allow_origins(app: ASGIApp, settings: Settings) -> ASGIApp:
     """Allow pages of the origins in the settings to use the server (CORS). Without any, browsers forbid it."""
     origins = allowed_origins(settings)
     if not origins:
@@ -273,7 +273,7 @@ def announce(settings: Settings, listening: socket.socket, source: str) -> str:
 
 
 @contextmanager
-def told_when_ready(trouble: Callable[[], Mapping[str, str]]) -> Iterator[None]:
+def announce_search_ready(trouble: Callable[[], Mapping[str, str]]) -> Iterator[None]:
     """Print when search is ready, and how long that took."""
     began, ending = time.monotonic(), threading.Event()
 

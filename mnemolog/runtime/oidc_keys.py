@@ -50,14 +50,14 @@ class IssuerKeys:
 
     async def key(self, identifier: str | None) -> jwt.PyJWK | None:
         """Return the key with this id, or the only key if a token names none. Raises Unavailable if none is known."""
-        if self._known is None or identifier not in self._known or self._older_than(self._lifetime):
+        if self._known is None or identifier not in self._known or self._is_older_than(self._lifetime):
             await self._await_refresh()
-        if self._known is None or self._older_than(max(self._away, self._lifetime)):
+        if self._known is None or self._is_older_than(max(self._away, self._lifetime)):
             message = "the issuer's keys could not be fetched, so its tokens cannot be checked; try again shortly"
             raise Unavailable(message)
         return self._known.get(identifier)
 
-    def _older_than(self, seconds: float) -> bool:
+    def _is_older_than(self, seconds: float) -> bool:
         return time.monotonic() - self._fetched > seconds
 
     async def _await_refresh(self) -> None:

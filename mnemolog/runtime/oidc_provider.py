@@ -20,7 +20,7 @@ import httpx2
 
 from mnemolog import http_client
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime.settings.checks import private
+from mnemolog.runtime.settings.checks import is_private_connection
 from mnemolog.runtime.settings.settings import Settings
 
 _log = logging.getLogger(__name__)
@@ -45,7 +45,7 @@ class IssuerProvider:
         """Return the URL of the page where people sign in. Raises Unavailable."""
         return get_endpoint(await self._description(), "authorization_endpoint")
 
-    async def way_out(self) -> str | None:
+    async def find_logout_url(self) -> str | None:
         """Return the URL of the page where people sign out there, or None if none is known. Never raises."""
         try:
             url = get_endpoint(await self._description(), "end_session_endpoint")
@@ -106,7 +106,7 @@ async def fetch_description(settings: Settings, context: ssl.SSLContext) -> Mapp
 def get_endpoint(described: Mapping[str, Any], name: str) -> str:
     """Return one of the issuer's URLs. Raises ValueError if it is missing, or others could read what is sent there."""
     url = described.get(name)
-    if not isinstance(url, str) or not private(url):
+    if not isinstance(url, str) or not is_private_connection(url):
         message = f"the issuer's {name} must be an https:// address, not {url!r}"
         raise ValueError(message)
     return url

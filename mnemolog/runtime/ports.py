@@ -15,7 +15,7 @@ from mnemolog.domain.ports.storage import Log, Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.runtime.operator import Operator
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
 
 
@@ -102,7 +102,7 @@ class Deployment(Protocol):
         """Return the live version of the state views, and how far each partition has come. Raises Unavailable."""
         ...
 
-    async def rebuild_views(self, bar: Bar, jobs: int, *, accept: bool) -> int:
+    async def rebuild_views(self, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
         """Build the state views from the log again; return the exit code. Raises Unavailable."""
         ...
 

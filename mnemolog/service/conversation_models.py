@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal, Self, cast, get_args
 from pydantic import BeforeValidator, Field
 
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
-from mnemolog.domain.ports.queries import MessageRow, Talk
+from mnemolog.domain.ports.queries import ConversationSpan, MessageRow
 from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.domain.values.schema import Instant, Json
 from mnemolog.domain.values.times import to_text
@@ -148,7 +148,7 @@ class ConversationSummary(ResultModel, title="Conversation"):
     title: str | None = None
 
     @classmethod
-    def from_talk(cls, talk: Talk) -> Self:
+    def from_talk(cls, talk: ConversationSpan) -> Self:
         """Return what the views say of a conversation."""
         return cls(
             name=talk.first["group"],

@@ -55,7 +55,9 @@ class Conversations(UseCases):
     async def page(self, ctx: Context, request: ConversationQuery) -> ConversationPage:
         """List a person's conversations, the one with the newest message first."""
         wanted = Filter(agent=request.agent, invoker=ctx.principal.require_user(request.user))
-        found = await self.ports.queries.talks(ctx.tenant, wanted, request.limit + 1, parse_cursor(request.after))
+        found = await self.ports.queries.list_conversations(
+            ctx.tenant, wanted, request.limit + 1, parse_cursor(request.after)
+        )
         talks = found[: request.limit]
         self.ports.record_usage(ctx, "list", len(talks), agent=wanted.agent, invoker=wanted.invoker)
         cursor = format_cursor(talks[-1].last) if len(found) > len(talks) else None

@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 from mnemolog.domain.aggregates.learning import PIECE_LIMIT, Learn, Piece, Sentence
 from mnemolog.domain.aggregates.message import SPOKEN_ROLES, Conversation, Given
 from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd, Queries, get_version, is_edited
-from mnemolog.domain.ports.search import Mode, Ranked, Search, SearchQuestion
+from mnemolog.domain.ports.search import Mode, RankedMemory, Search, SearchQuestion
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted, Landed, Rejected
@@ -149,7 +149,7 @@ class Learner:
             free = old and all(one.replaces is None or one.replaces.id != old.id for one in work.sentences)
             work.sentences.append(sentence.model_copy(update={"replaces": old}) if free else sentence)
 
-    async def _find_similar(self, scope: Scope, text: str) -> Sequence[Ranked]:
+    async def _find_similar(self, scope: Scope, text: str) -> Sequence[RankedMemory]:
         """Search; by words alone if the index is late, because the model's answer is paid for."""
         question = SearchQuestion(text, self.mode, limit=_HITS, strict=True)
         try:
@@ -186,7 +186,7 @@ class Learner:
         )
 
 
-def _may_replace(hit: Ranked, said: int) -> bool:
+def _may_replace(hit: RankedMemory, said: int) -> bool:
     """Tell whether a memory is similar, untouched since it was learned, and from messages no later than `said`."""
     row = hit.memory
     untouched = "learned" in row and not is_edited(row) and not row.get("kept")

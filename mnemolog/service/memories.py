@@ -12,7 +12,7 @@ from typing import Final
 
 from mnemolog.domain.aggregates import memory
 from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireMemory
-from mnemolog.domain.ports.audit import AuditQuestion, NotAsked
+from mnemolog.domain.ports.audit import AuditQuestion, InvalidQuestion
 from mnemolog.domain.ports.queries import Filter, MemoryRow, is_current
 from mnemolog.domain.ports.search import FoundMemory, SearchAnswer, SearchQuestion
 from mnemolog.domain.ports.storage import NOT_LOADED, Scope
@@ -218,7 +218,7 @@ class Memories(UseCases):
         question = _make_question(request)
         try:
             return await self.ports.search.find_past(scope, question, self.ports.audits.open_past(scope, as_of))
-        except NotAsked as error:
+        except InvalidQuestion as error:
             raise ServiceError(Reason.INVALID, str(error).replace("asOf", "as_of")) from None
 
 

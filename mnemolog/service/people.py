@@ -78,7 +78,7 @@ class People(UseCases):
         if not any(rows for rows in copy.values() if isinstance(rows, list)):
             raise _unknown_person(similar)
         self.ports.record_usage(ctx, "read", 1, invoker=user)
-        earlier = await self.ports.audits.earlier(ctx.tenant, changeable(copy))
+        earlier = await self.ports.audits.read_earlier_values(ctx.tenant, changeable(copy))
         return PersonCopy(**add_earlier_versions(copy, earlier), similar=similar, compared=compared)
 
     @use_case("program")

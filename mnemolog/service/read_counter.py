@@ -96,7 +96,7 @@ class Recorder:
             self._changed.add(which)
 
     def take(self) -> Sequence[UsageRecord]:
-        """Return the changed records. Call `mark_written` or `unwritten` before the next `take`."""
+        """Return the changed records. Call `mark_written` or `put_back` before the next `take`."""
         with self._lock:
             self._taken = {which: self._rolling[which] for which in self._changed}
             self._changed = set()
@@ -112,7 +112,7 @@ class Recorder:
                 if which not in self._changed:
                     del self._rolling[which]
 
-    def unwritten(self) -> None:
+    def put_back(self) -> None:
         """Return the taken records to the next `take`, even if their hour is over by then."""
         with self._lock:
             for which, rolling in self._taken.items():
@@ -164,7 +164,7 @@ class Recorder:
             uses = self._uses.items()
             return [LastUse(*who, at) for who, at in uses if at - self._uses_written.get(who, 0) >= least]
 
-    def uses_written(self, uses: Sequence[LastUse]) -> None:
+    def mark_uses_written(self, uses: Sequence[LastUse]) -> None:
         """Note what has been written, and forget credentials that have not been used for an hour."""
         old = self._clock() - HOUR
         with self._lock:

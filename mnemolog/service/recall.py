@@ -8,7 +8,7 @@ from collections.abc import Collection
 from datetime import date
 
 from mnemolog.domain.ports.queries import MemoryRow, MessageRow, get_version
-from mnemolog.domain.ports.search import MessageQuestion, Ranked, RankedMessage
+from mnemolog.domain.ports.search import MessageQuestion, RankedMemory, RankedMessage
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.times import DAY, from_text, to_text
 from mnemolog.projections.recall.context import Line, pack_context
@@ -100,7 +100,7 @@ def _find_end(until: str) -> int:
     return from_text(until) + DAY
 
 
-def _make_memory_line(hit: Ranked) -> Line:
+def _make_memory_line(hit: RankedMemory) -> Line:
     """A corrected memory has the date of the correction, so that it follows the messages that it overrules."""
     row = hit.memory
     time = row["updated"] if row["text_version"] else row.get("known", row["created"])

@@ -29,7 +29,7 @@ import qdrant_edge as engine
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.files import FileLock
-from mnemolog.projections.embedding.model_files import known_by
+from mnemolog.projections.embedding.model_files import identify_model
 from mnemolog.projections.vectors.points import OWNER, PARTITION, TENANT
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ class Identity:  # noqa: PLW1641 -- no hash needed
         return (
             isinstance(other, Identity)
             and self.dimension == other.dimension
-            and known_by(self.model) == known_by(other.model)
+            and identify_model(self.model) == identify_model(other.model)
         )
 
 

@@ -56,7 +56,7 @@ from mnemolog.projections.vectors.points import (
     VERSION,
     ModelMismatchError,
     cut_through_equals,
-    just_below,
+    lower_threshold,
     make_checkpoint_id,
     newest,
     owner,
@@ -294,7 +294,7 @@ class EdgeVectors:
             hits = self._nearest(query, mine, top + 1)
             if cut_through_equals(hits, top):
                 members = self._shard.count(engine.CountRequest(filter=mine))
-                hits = self._nearest(query, mine, members, just_below(hits[top]))
+                hits = self._nearest(query, mine, members, lower_threshold(hits[top]))
         return rank_hits(hits, top)
 
     def _nearest(

@@ -34,11 +34,11 @@ def locate_other_index(folder: Path, wanted: Identity) -> Path:
     """Return the folder where the index of another model is, or where it is to be created."""
     digest = hashlib.sha256(f"{wanted.model}\n{wanted.dimension}".encode()).hexdigest()[:12]
     # An existing index is found by its identity, even if its model had another path then.
-    known = (made for made in left_beside(folder) if identity_in(made) == wanted)
+    known = (made for made in list_pending_indexes(folder) if identity_in(made) == wanted)
     return next(known, folder.with_name(f"{folder.name}-{digest}"))
 
 
-def left_beside(folder: Path) -> Sequence[Path]:
+def list_pending_indexes(folder: Path) -> Sequence[Path]:
     """Return the folders of indexes made beside this one that no server has taken over yet, ready or not."""
     return sorted(folder.parent.glob(f"{folder.name}-{'[0-9a-f]' * 12}"))
 
@@ -92,7 +92,7 @@ def _lock_to_move(*folders: Path) -> Iterator[None]:
 
 def models_in(folder: Path) -> Iterator[str]:
     """Yield the models of the indexes that the next server may use: those ready beside a folder, then its own."""
-    for made in (*(made for made in left_beside(folder) if os.access(made / _READY, os.R_OK)), folder):
+    for made in (*(made for made in list_pending_indexes(folder) if os.access(made / _READY, os.R_OK)), folder):
         if found := identity_in(made):
             yield found.model
 
@@ -109,7 +109,7 @@ def drop(made: Path) -> None:
 
 def drop_forgotten(folder: Path) -> None:
     """Delete indexes that have waited for days and that nobody has open."""
-    for made in left_beside(folder):
+    for made in list_pending_indexes(folder):
         ready = made / _READY
         try:
             if time.time() - (ready if ready.exists() else made).stat().st_mtime > _PATIENCE:

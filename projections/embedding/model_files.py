@@ -75,7 +75,7 @@ def moves(model: str) -> bool:
     return revision is None and name != DEFAULT_MODEL and has_files(name) and not Path(name).is_dir()
 
 
-def as_indexed(model: str, indexes: Iterable[str]) -> str:
+def pin_indexed_revision(model: str, indexes: Iterable[str]) -> str:
     """Return a model's name with the commit that the first index of this model has, if the name does not fix one.
 
     `indexes` are the models' names in the indexes.
@@ -121,7 +121,7 @@ def revision_of(model: str) -> str | None:
     return found[:_DIGITS]
 
 
-def known_by(named: str) -> str:
+def identify_model(named: str) -> str:
     """Return the part of a model's name that identifies it: the digest for a folder, else the whole name."""
     revision = named.rpartition("@")[2]
     return revision if re.fullmatch(rf"[0-9a-f]{{{_DIGITS}}}", revision) else named

@@ -48,7 +48,7 @@ _MOST_THREADS = 8
 _LOT_TOKENS = 512
 
 
-class Unusable(Exception):
+class UnusableModelError(Exception):
     """The folder has no usable prepared model."""
 
 
@@ -69,15 +69,15 @@ class ModelExport:
 
     @classmethod
     def read(cls, folder: Path) -> Self:
-        """Read the manifest of a folder. Raises Unusable."""
+        """Read the manifest of a folder. Raises UnusableModelError."""
         try:
             said = cls(**json.loads((folder / MANIFEST).read_bytes()))
         except (OSError, ValueError, TypeError) as error:
             message = f"{folder} has no complete prepared model: {error}"
-            raise Unusable(message) from error
+            raise UnusableModelError(message) from error
         if said.format != FORMAT:
             message = f"{folder} was exported in format {said.format}, this version reads {FORMAT}"
-            raise Unusable(message)
+            raise UnusableModelError(message)
         return said
 
     def text(self) -> str:
@@ -89,7 +89,7 @@ class OnnxEmbedder:
     """Implements the port `Embedder` with ONNX Runtime."""
 
     def __init__(self, folder: Path, *, overlap: int = 32, threads: int | None = None) -> None:
-        """Load a prepared model. Raises Unusable if it is incomplete or gives other vectors than its original.
+        """Load a prepared model. Raises UnusableModelError if it is incomplete or differs from its original.
 
         Neighbouring windows share `overlap` tokens. A call uses up to `threads` threads, by default as many as there
         are cores.
@@ -102,7 +102,7 @@ class OnnxEmbedder:
             self._by_all = _session(folder, self._threads)
         except Exception as error:
             message = f"the export in {folder} cannot be loaded: {error}"
-            raise Unusable(message) from error
+            raise UnusableModelError(message) from error
         self._has_tokens = len(self._by_all.get_outputs()) > 1
         self._pool = ThreadPoolExecutor(self._threads, thread_name_prefix="mnemolog-embedding")
         self._tokenizer.no_padding()
@@ -121,7 +121,7 @@ class OnnxEmbedder:
         return self._by_all
 
     def _prove(self, folder: Path) -> None:
-        """Raise Unusable unless some texts get the expected vectors."""
+        """Raise UnusableModelError unless some texts get the expected vectors."""
         texts, proof = list(self._export.proof), np.asarray(list(self._export.proof.values()))
         try:
             together = run_steps(self._steps(texts, _LOT_TOKENS, with_tokens=False, session=self._by_all))
@@ -131,10 +131,10 @@ class OnnxEmbedder:
             apart = float(np.linalg.norm(found - proof, axis=2).max())
         except Exception as error:
             message = f"the export in {folder} cannot embed: {error}"
-            raise Unusable(message) from error
+            raise UnusableModelError(message) from error
         if not apart <= CLOSE:
             message = f"the export in {folder} gives other vectors than its model: they are {apart:.1e} apart"
-            raise Unusable(message)
+            raise UnusableModelError(message)
 
     @property
     def model(self) -> str:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from mnemolog.files import FileLock, fsync_path
 from mnemolog.projections.embedding import minilm, torch_export
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, find_builtin, revision_of, split
-from mnemolog.projections.embedding.onnx_model import GRAPH, TOKEN_GRAPH, ModelExport, OnnxEmbedder, Unusable
+from mnemolog.projections.embedding.onnx_model import GRAPH, TOKEN_GRAPH, ModelExport, OnnxEmbedder, UnusableModelError
 from mnemolog.projections.embedding.torch_export import UnexportableError
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def folder_for(model: str, models: Path) -> Path:
 
 
 def load(model: str, models: Path) -> OnnxEmbedder:
-    """Load a prepared model. Raises Unusable if the folder has none.
+    """Load a prepared model. Raises UnusableModelError if the folder has none.
 
     A commit of a model on the hub may also have been prepared under its name alone.
     """
@@ -50,7 +50,7 @@ def load(model: str, models: Path) -> OnnxEmbedder:
             minilm.write_token_graph(folder)
     try:
         return OnnxEmbedder(folder)
-    except Unusable:
+    except UnusableModelError:
         folder = folder_for(split(model)[0], models)
         if ModelExport.read(folder).model != model:
             raise
@@ -67,7 +67,7 @@ def prepare(model: str, models: Path) -> OnnxEmbedder:
     with FileLock(folder.with_name(f"{folder.name}.lock")):
         try:
             return OnnxEmbedder(folder)
-        except Unusable:
+        except UnusableModelError:
             shutil.rmtree(folder, ignore_errors=True)
         for left in models.glob(f".{folder.name}.*"):
             shutil.rmtree(left, ignore_errors=True)
@@ -105,7 +105,7 @@ def _write_draft(model: str, draft: Path) -> None:
         torch_export.write(model, draft)
     try:
         OnnxEmbedder(draft)  # not kept: Windows does not rename open files
-    except Unusable as error:
+    except UnusableModelError as error:
         raise UnexportableError(str(error).replace(str(draft), "the draft")) from error
 
 

@@ -23,7 +23,7 @@ from mnemolog.projections.embedding.onnx_model import (
     TOKENIZER,
     ModelExport,
     OnnxEmbedder,
-    Unusable,
+    UnusableModelError,
 )
 from mnemolog.projections.embedding.torch_model import SentenceTransformerEmbedder
 
@@ -99,7 +99,7 @@ def _export_graph(
         raise UnexportableError(message) from error
     try:
         _verify(OnnxEmbedder(folder), texts, expected)
-    except Unusable as error:
+    except UnusableModelError as error:
         raise UnexportableError(str(error).replace(str(folder), "the draft")) from error
 
 
@@ -156,7 +156,7 @@ def _trace(loaded: Any, inputs: Sequence[str], file: Path, *, dynamo: bool) -> N
     else:
         axes = {name: {0: "texts", 1: "tokens"} for name in inputs}
         shapes = {"dynamic_axes": axes | {"vectors": {0: "texts"}}}
-    with _quiet(), torch.no_grad():
+    with _suppress_warnings(), torch.no_grad():
         torch.onnx.export(Whole().eval(), arguments, str(file), dynamo=dynamo, verbose=False, **names, **shapes)
     if not dynamo:  # separate weights are mapped into memory, not read: saves 80 MiB for the default model
         onnx = import_module("onnx")
@@ -204,7 +204,7 @@ def _verify(made: OnnxEmbedder, texts: Sequence[str], expected: Any) -> None:
 
 
 @contextmanager
-def _quiet() -> Iterator[None]:
+def _suppress_warnings() -> Iterator[None]:
     """Suppress the exporters' own warnings and log messages."""
     loud = {logging.getLogger(name): logging.getLogger(name).level for name in _LOUD}
     for logger in loud:

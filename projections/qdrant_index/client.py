@@ -20,7 +20,7 @@ from qdrant_client.common.client_exceptions import QdrantException
 from qdrant_client.http.exceptions import ResponseHandlingException, UnexpectedResponse
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.embedding.model_files import known_by
+from mnemolog.projections.embedding.model_files import identify_model
 from mnemolog.projections.vectors.points import OWNER, TENANT, ModelMismatchError
 
 GONE = "gone"
@@ -134,13 +134,13 @@ async def collections(client: AsyncQdrantClient, app: str) -> list[Collection]:
     return found
 
 
-async def as_made(client: AsyncQdrantClient, wanted: Collection) -> Collection:
+async def resolve_collection(client: AsyncQdrantClient, wanted: Collection) -> Collection:
     """Return a model's collection under its original name: the model's folder may have another path now."""
-    key = known_by(wanted.model)
+    key = identify_model(wanted.model)
     if key == wanted.model:
         return wanted
     known = await collections(client, wanted.app)
-    same = [one for one in known if (known_by(one.model), one.dimension) == (key, wanted.dimension)]
+    same = [one for one in known if (identify_model(one.model), one.dimension) == (key, wanted.dimension)]
     return wanted if wanted in same or not same else same[0]
 
 

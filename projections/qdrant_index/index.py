@@ -28,9 +28,9 @@ from mnemolog.projections.qdrant_index.client import (
     GONE,
     Collection,
     CollectionMissing,
-    as_made,
     ensure,
     require_completed,
+    resolve_collection,
     translate_errors,
 )
 from mnemolog.projections.vectors.memory import check_vector, similarity_of
@@ -41,7 +41,7 @@ from mnemolog.projections.vectors.points import (
     TENANT,
     VERSION,
     cut_through_equals,
-    just_below,
+    lower_threshold,
     make_checkpoint_id,
     newest,
     owner,
@@ -94,7 +94,7 @@ class QdrantVectors:
                 )
         except CollectionMissing:
             self._ensured = False
-            known, self._collection = self._collection, await as_made(self._client, self._collection)
+            known, self._collection = self._collection, await resolve_collection(self._client, self._collection)
             if self._collection != known:
                 return await self.checkpoint(partition)
             records = []
@@ -143,7 +143,7 @@ class QdrantVectors:
         if cut_through_equals(hits, top):
             with translate_errors():
                 members = (await self._client.count(self._collection.name, count_filter=mine, exact=True)).count
-            hits = await self._nearest(query, mine, members, just_below(hits[top]))
+            hits = await self._nearest(query, mine, members, lower_threshold(hits[top]))
         return rank_hits(hits, top)
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
@@ -241,7 +241,7 @@ class QdrantVectors:
         if seen is None:
             return models.UpsertOperation(
                 upsert=models.PointsList(
-                    points=[point], update_filter=_older(-1), update_mode=models.UpdateMode.INSERT_ONLY
+                    points=[point], update_filter=_match_older_version(-1), update_mode=models.UpdateMode.INSERT_ONLY
                 )
             )
         unmoved = models.Filter(must=[models.FieldCondition(key=OFFSET, match=models.MatchValue(value=seen))])
@@ -269,10 +269,10 @@ class QdrantVectors:
 
 def _upsert(version: int, group: Sequence[tuple[Point, list[float]]]) -> models.UpsertOperation:
     structs = [models.PointStruct(id=point.id, vector=vector, payload=payload(point)) for point, vector in group]
-    return models.UpsertOperation(upsert=models.PointsList(points=structs, update_filter=_older(version)))
+    return models.UpsertOperation(upsert=models.PointsList(points=structs, update_filter=_match_older_version(version)))
 
 
-def _older(version: int) -> models.Filter:
+def _match_older_version(version: int) -> models.Filter:
     """Return the condition for replacing a stored point. It never matches markers, which have no version."""
     return models.Filter(must=[models.FieldCondition(key=VERSION, range=models.Range(lt=version))])
 

@@ -48,13 +48,13 @@ class Migration:
         old: IndexedModel | None,
         new: IndexedModel,
         partitions: int,
-        told: OnProgress = ignore_progress,
+        on_progress: OnProgress = ignore_progress,
         *,
         seed: int = 0,
     ) -> None:
-        """`told` is called with the progress; `seed` selects the samples."""
+        """`on_progress` is called with the progress; `seed` selects the samples."""
         self._client = client
-        self._reindexing = Reindexer(log, store, partitions, told, seed)
+        self._reindexing = Reindexer(log, store, partitions, on_progress, seed)
         self._old = old
         self._new = new
 

@@ -29,7 +29,7 @@ class Recall:
     between: float
 
 
-async def recalls(
+async def measure_recalls(
     client: AsyncQdrantClient, collection: Collection, *, scopes: int = 5, samples: int = 50, seed: int = 0
 ) -> Sequence[Recall]:
     """Measure the `scopes` largest scopes, largest first. Raises Unavailable."""

@@ -14,13 +14,13 @@ from typing import NamedTuple
 
 import numpy as np
 
-from mnemolog.domain.ports.search import Ranked, SearchQuestion
-from mnemolog.domain.ports.storage import VectorHit, reaches
+from mnemolog.domain.ports.search import RankedMemory, SearchQuestion
+from mnemolog.domain.ports.storage import VectorHit, meets_threshold
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.recall.query import weigh_query
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.owners import TextVersion, WordMatches
-from mnemolog.projections.words.scoring import Texts, select_best
+from mnemolog.projections.words.scoring import TermIndex, select_best
 
 _BY_MEANING, _BY_WORDS = 3, 2
 """Candidates for each wanted memory. If these are too few, more are read."""
@@ -28,7 +28,7 @@ _SCAN = 12
 """Looking up a memory in the index by id takes as long as comparing so many: if more meet the condition than one in so
 many, all are compared, and those that do not meet it are left out."""
 _ROUNDING = 1e-6
-_NO_WORDS = WordMatches([], {}, np.zeros(0), Texts())
+_NO_WORDS = WordMatches([], {}, np.zeros(0), TermIndex())
 
 Nearest = Callable[[Sequence[float], int, Sequence[str] | None], Awaitable[Sequence[VectorHit]]]
 Cosines = dict[TextVersion, float]
@@ -51,7 +51,7 @@ class MemoryRanking:
         *,
         nearest: Nearest,
         match_words: Callable[[], Awaitable[WordMatches]],
-        read_hits: Callable[[Sequence[Candidate]], Awaitable[list[Ranked]]],
+        read_hits: Callable[[Sequence[Candidate]], Awaitable[list[RankedMemory]]],
     ) -> None:
         """`nearest` is `Vectors.search` in a scope. `read_hits` leaves out what may not be shown."""
         self._question = question
@@ -64,7 +64,7 @@ class MemoryRanking:
             await asyncio.sleep(0)  # the model begins first
             self._words = await self._match_words()
 
-    async def rank(self, query: Encoding | None) -> list[Ranked]:
+    async def rank(self, query: Encoding | None) -> list[RankedMemory]:
         """Return the best memories; without an encoding, by words."""
         wanted = limit = self._question.limit
         while True:
@@ -73,7 +73,7 @@ class MemoryRanking:
             else:
                 candidates, exhausted = await self._score_both(query, wanted)
             candidates = self._sort(candidates)
-            hits: list[Ranked] = []
+            hits: list[RankedMemory] = []
             for at in range(0, len(candidates), wanted):
                 hits += await self._read_hits(candidates[at : at + wanted])
                 if len(hits) >= limit:
@@ -118,7 +118,7 @@ class MemoryRanking:
         """Return those that reach the threshold, best first."""
         if (threshold := self._question.threshold) is not None:
             candidates = [
-                one for one in candidates if one.similarity is not None and reaches(one.similarity, threshold)
+                one for one in candidates if one.similarity is not None and meets_threshold(one.similarity, threshold)
             ]
         identical = set(self._name(self._words.identical))
         top = max((one.score for one in candidates), default=0.0)
@@ -140,7 +140,7 @@ class MemoryRanking:
             else:
                 top = top * len(words.meeting) // len(fitting)
         hits = await self._nearest(vector, top, among)
-        exhausted = len(hits) < top or not reaches(hits[-1].similarity, self._question.threshold or 0.0)
+        exhausted = len(hits) < top or not meets_threshold(hits[-1].similarity, self._question.threshold or 0.0)
         if words.meeting is not None:
             hits = [hit for hit in hits if (place := words.place(hit[:2])) is not None and words.meeting[place]]
         return _by_name(hits), exhausted

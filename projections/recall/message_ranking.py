@@ -25,7 +25,7 @@ from mnemolog.projections.recall.query import weigh_query
 from mnemolog.projections.recall.token_vectors import match_tokens
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.scoring import Scores
-from mnemolog.projections.words.terms import plain
+from mnemolog.projections.words.terms import normalize_text
 
 _EPOCH = date(1970, 1, 1)
 _YEARS = 30
@@ -116,8 +116,8 @@ def score_neighbours(table: MessageTable, scores: Scores) -> Scores:
 
 def score_speaker(table: MessageTable, query: str) -> Scores:
     """Favour the messages of the only speaker whom the query names, by the whole name or its first word."""
-    words = set(re.findall(r"\w+", plain(query)))
-    names = {number: re.findall(r"\w+", plain(name)) for name, number in table.speakers.items()}
+    words = set(re.findall(r"\w+", normalize_text(query)))
+    names = {number: re.findall(r"\w+", normalize_text(name)) for name, number in table.speakers.items()}
     named = [number for number, parts in names.items() if parts and parts[0] in words]
     if len(named) > 1:
         named = [number for number in named if words.issuperset(names[number])]

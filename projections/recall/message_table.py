@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 
 from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.ports.storage import Row
-from mnemolog.projections.words.scoring import Texts
+from mnemolog.projections.words.scoring import TermIndex
 
 Mask = NDArray[np.bool_]
 Places = NDArray[np.intp]
@@ -32,7 +32,7 @@ class MessageTable:
 
     def __init__(self) -> None:
         self.ids: list[str] = []
-        self.texts = Texts()
+        self.texts = TermIndex()
         self.conversations: dict[str, int] = {}
         self.speakers: dict[str, int] = {"": 0}
         self.conversation, self.speaker, self.number, self.time, self.length, self.hash = np.zeros((6, 0), np.int64)

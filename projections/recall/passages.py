@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from mnemolog.projections.recall.query import keep_ends
-from mnemolog.projections.words.scoring import Texts
+from mnemolog.projections.words.scoring import TermIndex
 from mnemolog.projections.words.terms import LONGEST
 
 _SENTENCE_END = re.compile("(?<=[.!?] )|(?<=[\n\u3002\uff01\uff1f])")
@@ -17,7 +17,7 @@ def find_passage(text: str, query: str, most_bytes: int) -> str:
     """Return the best sentence with as many around it as fit; the beginning if none matches. Cuts are marked."""
     room = most_bytes - 2 * len(_CUT.encode())
     pieces = [piece for sentence in _SENTENCE_END.split(text[:LONGEST]) for piece in _split(sentence, room)]
-    index = Texts()
+    index = TermIndex()
     index.add(pieces)
     start = int(index.scores(keep_ends(query, _LONGEST_QUERY)).argmax())
     end, sizes = start + 1, [len(piece.encode()) for piece in pieces]

@@ -12,26 +12,26 @@ from collections.abc import Sequence
 import numpy as np
 
 from mnemolog.domain.ports.queries import is_current
-from mnemolog.domain.ports.search import Past, PastMemory, Ranked, SearchQuestion
+from mnemolog.domain.ports.search import PastMemory, PastMoment, RankedMemory, SearchQuestion
 from mnemolog.domain.ports.storage import VectorHit
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking, Nearest
 from mnemolog.projections.vectors.points import rank_hits
 from mnemolog.projections.words.metadata import Metadata
 from mnemolog.projections.words.owners import TextVersion, Unchanged, WordMatches
-from mnemolog.projections.words.scoring import Texts
+from mnemolog.projections.words.scoring import TermIndex
 
 
 class PastSearch:
     """One search."""
 
-    def __init__(self, question: SearchQuestion, past: Past, nearest_today: Nearest) -> None:
+    def __init__(self, question: SearchQuestion, past: PastMoment, nearest_today: Nearest) -> None:
         self._question, self._past, self._nearest_today = question, past, nearest_today
-        self._today = WordMatches([], {}, np.zeros(0), Texts())
+        self._today = WordMatches([], {}, np.zeros(0), TermIndex())
         self._kept = np.zeros(0, bool)
         self._replayed: dict[str, PastMemory] = {}
 
-    async def run(self, query: Encoding | None, unchanged: Unchanged | None) -> list[Ranked]:
+    async def run(self, query: Encoding | None, unchanged: Unchanged | None) -> list[RankedMemory]:
         """Return the best memories. Without `unchanged`, all are replayed."""
         changed = None
         if unchanged is not None:
@@ -86,7 +86,7 @@ class PastSearch:
             wanted *= 4
         return []
 
-    async def _read_hits(self, candidates: Sequence[Candidate]) -> list[Ranked]:
+    async def _read_hits(self, candidates: Sequence[Candidate]) -> list[RankedMemory]:
         found = await self._past.read({one.name.id for one in candidates}, embed=False)
         rows = {row["id"]: row for row, _ in found if is_current(row, self._past.time or 0)}
-        return [Ranked(rows[one.name.id], one.score, one.similarity) for one in candidates if one.name.id in rows]
+        return [RankedMemory(rows[one.name.id], one.score, one.similarity) for one in candidates if one.name.id in rows]

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from mnemolog.projections.embedding.batching import normalise_vector
 from mnemolog.projections.embedding.encoding import Encoding
-from mnemolog.projections.words.scoring import Texts
+from mnemolog.projections.words.scoring import TermIndex
 from mnemolog.projections.words.stop_words import is_stop_word
 
 _MOST_TOKENS = 32
@@ -24,7 +24,7 @@ class WeightedQuery(NamedTuple):
     tokens: NDArray[np.float32] | None = None
 
 
-def weigh_query(query: Encoding, texts: Texts) -> WeightedQuery:
+def weigh_query(query: Encoding, texts: TermIndex) -> WeightedQuery:
     """Average the query's token vectors by the rarity of their words. Without token vectors, keep its vector."""
     tokens = query.tokens
     if tokens is None or not (kept := [at for at, word in enumerate(tokens.words) if not is_stop_word(word)]):

@@ -121,7 +121,7 @@ def connect(url: str, *, connections: int = 32, timeout: float = TIMEOUT, **opti
     return Client(pool)
 
 
-class Moved(Unavailable):
+class SlotMovedError(Unavailable):
     """Another node of the Redis Cluster has the key. Nothing was done; the next request goes to that node."""
 
 
@@ -171,7 +171,7 @@ class Link:
         return None if replies is None else list(replies)
 
 
-class Wire:
+class RedisTransport:
     """Sends requests to Redis and translates its errors."""
 
     def __init__(self, client: Client, timeout: float = TIMEOUT) -> None:
@@ -218,7 +218,7 @@ class Wire:
             try:
                 async with self.link(at) as link:
                     return await ask(link)
-            except Moved:
+            except SlotMovedError:
                 moves += 1
                 if moves > _MOVES:
                     raise
@@ -242,7 +242,7 @@ def _explain_error(error: Exception) -> Exception:
         return Corrupt(f"Redis has other data under mnemolog's keys ({text}): run mnemolog projections rebuild")
     if isinstance(error, ReadOnlyError):
         return Unavailable(f"the state store (Redis) is a replica ({text}): MNEMOLOG_REDIS must lead to the master")
-    kind = Moved if isinstance(error, MovedError) else Unavailable
+    kind = SlotMovedError if isinstance(error, MovedError) else Unavailable
     return kind(f"the state store (Redis) cannot answer: {text}; try again shortly")
 
 
@@ -263,7 +263,7 @@ def _chunks(commands: Iterable[RedisCommand]) -> Iterable[list[bytes]]:
 _SCANNED = 500
 
 
-async def keys_like(wire: Wire, prefix: str) -> AsyncIterator[list[bytes]]:
+async def scan_keys(wire: RedisTransport, prefix: str) -> AsyncIterator[list[bytes]]:
     """Yield the keys that begin with a prefix, some at a time, maybe twice. Redis walks through all its keys."""
     cursor, pattern = b"0", _literal(prefix) + "*"
     while True:

@@ -8,9 +8,9 @@ from mnemolog.domain.ports.audit import StoredIndex, StoredRow, digest_members
 from mnemolog.domain.ports.storage import NO_END, Checkpoint
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.view_ops import Append
-from mnemolog.projections.redis_store.client import Client, Wire, keys_like
+from mnemolog.projections.redis_store.client import Client, RedisTransport, scan_keys
 from mnemolog.projections.redis_store.packing import stem_of, unpack_fields, unpack_member, unpack_places
-from mnemolog.projections.redis_store.plan import Names
+from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.redis_store.scripts import OFFSETS
 from mnemolog.projections.redis_store.versions import DISCARDED, VersionTracker, parse_checkpoint
 
@@ -24,7 +24,7 @@ class RedisDump:
 
     def __init__(self, client: Client, *, app: str = "mnemolog") -> None:
         """`app` is the deployment's name."""
-        self._wire = Wire(client)
+        self._wire = RedisTransport(client)
         self._versions = VersionTracker(self._wire, app, None)
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
@@ -58,7 +58,7 @@ class RedisDump:
                 if page or score is not None:
                     yield StoredIndex(name, *await self._digest(names, name, page), listed=score == b"0")
         if only is None:
-            async for name in self._listed_in_vain(names):
+            async for name in self._find_dangling_names(names):
                 yield StoredIndex(name, 0, 0)
 
     async def find_unlisted(self, partition: int, expected: Sequence[Append]) -> Sequence[str]:
@@ -78,7 +78,7 @@ class RedisDump:
         """Close every connection."""
         await self._wire.close()
 
-    async def _digest(self, names: Names, index: str, page: Sequence[bytes]) -> tuple[int, int]:
+    async def _digest(self, names: PartitionKeys, index: str, page: Sequence[bytes]) -> tuple[int, int]:
         """Return the digest and the number of an index's members, given their first page."""
         digest, size, stem = 0, 0, stem_of(index)
         while True:
@@ -90,7 +90,7 @@ class RedisDump:
                 return digest, size
             (page,) = await self._wire.ask(("ZRANGE", names.index(index), size, size + _STEP - 1, "WITHSCORES"))
 
-    async def _listed_in_vain(self, names: Names) -> AsyncIterator[str]:
+    async def _find_dangling_names(self, names: PartitionKeys) -> AsyncIterator[str]:
         """Yield the names in the directory that have no index."""
         start = 0
         while page := (await self._wire.ask(("ZRANGE", names.directory, start, start + _STEP - 1)))[0]:
@@ -105,7 +105,7 @@ class RedisDump:
             for at in range(0, len(only), _STEP):
                 yield [key.encode() for key in only[at : at + _STEP]]
             return
-        async for keys in keys_like(self._wire, prefix):
+        async for keys in scan_keys(self._wire, prefix):
             yield keys
 
 

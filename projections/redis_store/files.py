@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from redis.exceptions import ResponseError
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.redis_store.client import Client, Script, Wire
+from mnemolog.projections.redis_store.client import Client, RedisTransport, Script
 from mnemolog.projections.redis_store.versions import live_key
 
 _log = logging.getLogger(__name__)
@@ -60,7 +60,7 @@ class RedisFiles:
         base = live_key(app).rpartition(":")[0]
         self._mark = f"{base}:dropped"
         self._turn = f"{base}:rewriting"
-        self._wire = Wire(client)
+        self._wire = RedisTransport(client)
         self._clock = clock
         self._pause = pause
 

@@ -15,7 +15,7 @@ import time
 from redis.exceptions import ResponseError
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.redis_store.client import Script, Wire
+from mnemolog.projections.redis_store.client import RedisTransport, Script
 
 _log = logging.getLogger(__name__)
 _EVERY = 60.0
@@ -23,10 +23,10 @@ _OTHER_KEY = Script("return redis.call('EXISTS', ARGV[1])")
 """KEYS a key; ARGV another key in the same slot."""
 
 
-class Fitness:
+class FitnessCheck:
     """The result of the last check, for one client."""
 
-    def __init__(self, wire: Wire, every: float = _EVERY) -> None:
+    def __init__(self, wire: RedisTransport, every: float = _EVERY) -> None:
         """`every` is for how many seconds a check is valid."""
         self._wire = wire
         self._every = every

@@ -69,7 +69,7 @@ end
 
 def pack_name(name: str) -> bytes:
     """Return the name of a field as it is stored."""
-    return _LETTERS.get(name) or canonical_json.plain(name)
+    return _LETTERS.get(name) or canonical_json.dumps_without_fractions(name)
 
 
 def pack_row(key: str, fields: Mapping[str, Any], places: Places) -> bytes:
@@ -78,7 +78,7 @@ def pack_row(key: str, fields: Mapping[str, Any], places: Places) -> bytes:
     if lines.startswith(repeated := _id_line(key)):
         lines = _OWN_ID + lines.removeprefix(repeated)
     deflate = zlib.compressobj(wbits=_WINDOW, memLevel=2, zdict=_DICTIONARY)
-    return lines + _END + deflate.compress(canonical_json.plain(places)) + deflate.flush()
+    return lines + _END + deflate.compress(canonical_json.dumps_without_fractions(places)) + deflate.flush()
 
 
 def unpack_fields(row: bytes, key: str) -> dict[str, Any]:
@@ -139,7 +139,7 @@ def _pack_value(value: Any) -> bytes:
         return b"null"
     if type(value) is int:
         return b"%d" % value
-    return canonical_json.plain(value) if type(value) is str else canonical_json.dumps(value)
+    return canonical_json.dumps_without_fractions(value) if type(value) is str else canonical_json.dumps(value)
 
 
 def _corruption_error() -> Corrupt:

@@ -30,7 +30,7 @@ _ARGUMENTS = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class Names:
+class PartitionKeys:
     """The keys of one partition in one version of the views. The tag in braces puts them all in one slot."""
 
     app: str
@@ -109,7 +109,7 @@ class Plan:
         """The indexes that may lose their last member."""
         return [index for index in self._leaving if index not in self._entering]
 
-    def commands(self, names: Names, sizes: Mapping[str, int]) -> Iterator[RedisCommand]:
+    def commands(self, names: PartitionKeys, sizes: Mapping[str, int]) -> Iterator[RedisCommand]:
         """Yield the commands. `sizes` are the current ones of the `shrinking` indexes."""
         prefix = names.rows
         dropped, written = list[str](), list[str | bytes]()

@@ -24,10 +24,10 @@ from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Ro
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.view_ops import Append, Drop, Op
 from mnemolog.projections.redis_store import versions as redis_discard
-from mnemolog.projections.redis_store.client import Client, Link, Moved, Wire
-from mnemolog.projections.redis_store.fitness import Fitness
+from mnemolog.projections.redis_store.client import Client, Link, RedisTransport, SlotMovedError
+from mnemolog.projections.redis_store.fitness import FitnessCheck
 from mnemolog.projections.redis_store.packing import pack_member, pack_name, stem_of, unpack_fields, unpack_member
-from mnemolog.projections.redis_store.plan import Names, Plan
+from mnemolog.projections.redis_store.plan import PartitionKeys, Plan
 from mnemolog.projections.redis_store.scripts import ATTACH, ATTACHMENTS, COUNT, NAMES, OFFSETS, PAGE, ROWS
 from mnemolog.projections.redis_store.versions import VersionTracker, parse_checkpoint, text_of
 from mnemolog.projections.stores.matching import fits, trace
@@ -55,9 +55,9 @@ class RedisStore:
 
         `dropping` is called before and after rows are dropped (`files.py`).
         """
-        self._wire = Wire(client)
+        self._wire = RedisTransport(client)
         self._versions = VersionTracker(self._wire, app, version)
-        self._fitness = Fitness(self._wire)
+        self._fitness = FitnessCheck(self._wire)
         self._seen: dict[int, int] = {}
         self._dropping = dropping
 
@@ -79,14 +79,14 @@ class RedisStore:
             await drops()
         try:
             answer = await self._apply(partition, follows, ops, checkpoint)
-        except Moved:
+        except SlotMovedError:
             answer = await self._apply(partition, follows, ops, checkpoint)
         if drops is not None:
             await drops()
         return answer
 
     async def _apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
-        sure: Names | None = None  # names without a checkpoint, although their version is live
+        sure: PartitionKeys | None = None  # names without a checkpoint, although their version is live
         for _ in range(_ATTEMPTS):
             names = await self._versions.names(partition)
             await self._fitness.check(names.checkpoint)
@@ -135,7 +135,7 @@ class RedisStore:
     async def attach(self, partition: int, attachments: Sequence[tuple[str, str, bytes]]) -> None:
         """Keep bytes with the rows that exist."""
 
-        async def ask(names: Names) -> Any:
+        async def ask(names: PartitionKeys) -> Any:
             keys = [one for key, _, _ in attachments for one in (names.row(key), names.attachments(key))]
             values: list[str | bytes] = [text_of(redis_discard.DISCARDED)]
             for _, name, value in attachments:
@@ -154,7 +154,7 @@ class RedisStore:
     async def rows(self, partition: int, keys: Sequence[str]) -> Sequence[Row | None]:
         """Return the rows with these keys, in order, from the same moment; None for missing ones."""
 
-        async def ask(names: Names) -> Any:
+        async def ask(names: PartitionKeys) -> Any:
             return await self._wire.run(ROWS, [names.checkpoint, *map(names.row, keys)])
 
         _, found = await self._read(partition, ask)
@@ -191,7 +191,7 @@ class RedisStore:
                 total += len(await scan.step(0, None))
             return total + scan.sure
 
-        async def ask(names: Names) -> Any:
+        async def ask(names: PartitionKeys) -> Any:
             return await self._wire.run(COUNT, [names.checkpoint, names.index(index)])
 
         _, (size,) = await self._read(partition, ask)
@@ -203,7 +203,7 @@ class RedisStore:
         """Return the name and size of indexes whose names begin with a text, by name, from after the name `after`."""
         found: list[tuple[str, int]] = []
 
-        async def ask(names: Names) -> Any:
+        async def ask(names: PartitionKeys) -> Any:
             last = found[-1][0] if found else after
             low, high = f"({last}" if last >= beginning else f"[{beginning}", b"(%b\xff" % beginning.encode()
             most = _STEP if limit is None else min(_STEP, limit - len(found))
@@ -220,7 +220,7 @@ class RedisStore:
     ) -> Sequence[int]:
         """Return the first or `last` offsets of a list that are in a range, in rising order."""
 
-        async def ask(names: Names) -> Any:
+        async def ask(names: PartitionKeys) -> Any:
             keys = [names.checkpoint, names.offsets(name)]
             return await self._wire.run(OFFSETS, keys, start, below, limit, "last" if last else "first")
 
@@ -230,7 +230,7 @@ class RedisStore:
     async def attachments(self, partition: int, name: str, keys: Sequence[str]) -> Sequence[bytes | None]:
         """Return the attachment with this name of each row, or None."""
 
-        async def ask(names: Names) -> Any:
+        async def ask(names: PartitionKeys) -> Any:
             return await self._wire.run(ATTACHMENTS, [names.checkpoint, *map(names.attachments, keys)], name)
 
         return (await self._read(partition, ask))[1]
@@ -242,7 +242,7 @@ class RedisStore:
     # ---- inside ------------------------------------------------------------------------------------------------------
 
     async def _read(
-        self, partition: int, ask: Callable[[Names], Awaitable[Any]]
+        self, partition: int, ask: Callable[[PartitionKeys], Awaitable[Any]]
     ) -> tuple[Checkpoint | None, Sequence[Any]]:
         """Ask until the answer comes from the live version; return it if its checkpoint is high enough.
 
@@ -306,7 +306,7 @@ class _Scan:
             way = (*ends, "BYLEX", *reverse, "LIMIT", 0, reach)
         wanted = [part for match in self._matches for part in (pack_name(match.field), match.how, trace(match))]
 
-        async def ask(names: Names) -> Any:
+        async def ask(names: PartitionKeys) -> Any:
             keys = [names.checkpoint, names.index(self._index)]
             # A condition on metadata needs the parsed JSON, so the rows must be read.
             what = "rows" if any(match.condition for match in self._matches) else self._what
@@ -334,7 +334,7 @@ def _verdict(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint) ->
     return "behind" if (stored.offset if stored else 0) < follows else "applied"
 
 
-async def _write(link: Link, names: Names, ops: Sequence[Op], start: int, checkpoint: Checkpoint) -> bool:
+async def _write(link: Link, names: PartitionKeys, ops: Sequence[Op], start: int, checkpoint: Checkpoint) -> bool:
     """Combine and write a batch; return False if the checkpoint has changed since it was watched at offset `start`."""
     keys = list(dict.fromkeys(op.key for op in ops if not isinstance(op, Append)))
     dropped = {op.key for op in ops if isinstance(op, Drop)}

@@ -33,8 +33,8 @@ from contextlib import AbstractAsyncContextManager
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START, Position
-from mnemolog.projections.redis_store.client import Link, Script, Wire
-from mnemolog.projections.redis_store.plan import Names
+from mnemolog.projections.redis_store.client import Link, RedisTransport, Script
+from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.views import VERSION
 
 SECONDS = 30.0
@@ -45,7 +45,9 @@ _RENEW = Script("return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PE
 
 
 @contextlib.asynccontextmanager
-async def hold_lease(wire: Wire, key: str, name: str, what: str, seconds: float = SECONDS) -> AsyncIterator[None]:
+async def hold_lease(
+    wire: RedisTransport, key: str, name: str, what: str, seconds: float = SECONDS
+) -> AsyncIterator[None]:
     """Hold a lease during the body. Raises Unavailable if another owner has it, or if it is lost meanwhile."""
     loop = asyncio.get_running_loop()
     length = round(seconds * 1_000)
@@ -129,7 +131,7 @@ def live_key(app: str) -> str:
 class VersionTracker:
     """The version in which each partition is read and written, as far as this process knows."""
 
-    def __init__(self, wire: Wire, app: str, pinned: str | None) -> None:
+    def __init__(self, wire: RedisTransport, app: str, pinned: str | None) -> None:
         """With `pinned`, only that version is used."""
         self._wire = wire
         self._app = app
@@ -138,11 +140,11 @@ class VersionTracker:
         self._live: str | None = pinned
         self._moved: dict[int, str] = {}
 
-    async def names(self, partition: int) -> Names:
+    async def names(self, partition: int) -> PartitionKeys:
         """Return the keys of a partition in its current version."""
         if self._live is None:
             self._live = await self._ask()
-        return Names(self._app, self._moved.get(partition, self._live), partition)
+        return PartitionKeys(self._app, self._moved.get(partition, self._live), partition)
 
     def follow(self, partition: int, version: str) -> None:
         """Use the version to which a partition has moved."""
@@ -164,7 +166,7 @@ class VersionTracker:
 class RedisVersions:
     """Implements the port `Versions` for a rebuild."""
 
-    def __init__(self, wire: Wire, app: str = "mnemolog", rebuild: str = "") -> None:
+    def __init__(self, wire: RedisTransport, app: str = "mnemolog", rebuild: str = "") -> None:
         """`rebuild` is the name of the rebuild that this process takes part in, if it is not a new one."""
         self._wire = wire
         self._app = app
@@ -182,13 +184,13 @@ class RedisVersions:
 
     async def find_successor(self, partition: int, version: str) -> str | None:
         """Return the version to which a partition was handed over, or None."""
-        (text,) = await self._wire.ask(("GET", Names(self._app, version, partition).checkpoint))
+        (text,) = await self._wire.ask(("GET", PartitionKeys(self._app, version, partition).checkpoint))
         stored = parse_checkpoint(text)
         return stored if isinstance(stored, str) else None
 
     async def move(self, partition: int, old: str, new: str) -> bool:
         """Hand a partition over. Return False, and change nothing, if the new version is behind the old one."""
-        keys = [Names(self._app, version, partition).checkpoint for version in (old, new)]
+        keys = [PartitionKeys(self._app, version, partition).checkpoint for version in (old, new)]
         async with self._wire.link(keys[0]) as link:
             _, *texts = await link.ask(("WATCH", *keys), *(("GET", key) for key in keys))
             here, there = map(parse_checkpoint, texts)
@@ -213,7 +215,9 @@ class RedisVersions:
             message = f"version {version} of the projections is live"
             raise ValueError(message)
         pattern, gone = f"{self._app}:{version}:*", 0
-        for node in self._wire.nodes(Names(self._app, version, partition).checkpoint for partition in partitions):
+        for node in self._wire.nodes(
+            PartitionKeys(self._app, version, partition).checkpoint for partition in partitions
+        ):
             cursor = b""
             while cursor != b"0":
                 async with self._wire.link(node) as link:
@@ -227,14 +231,14 @@ DISCARDED = Checkpoint(-1, START)
 """Stored in place of the checkpoint of discarded views: lower than any reader expects."""
 
 
-async def discard(link: Link, names: Names) -> None:
+async def discard(link: Link, names: PartitionKeys) -> None:
     """Mark a partition's views as discarded. Nothing is done if they are lost, or have moved to another version."""
     _, text = await link.ask(("WATCH", names.checkpoint), ("GET", names.checkpoint))
     here = isinstance(parse_checkpoint(text), Checkpoint)
     await link.transaction([("SET", names.checkpoint, text_of(DISCARDED))] if here else [])
 
 
-async def remove(link: Link, names: Names) -> None:
+async def remove(link: Link, names: PartitionKeys) -> None:
     """Delete discarded views, the checkpoint last. Stop if another process has already done so."""
     mark, cursor = names.checkpoint.encode(), b"0"
     while True:

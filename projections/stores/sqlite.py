@@ -336,7 +336,7 @@ class SqliteStore:
         return _checkpoint_in(self._db)
 
     def _meta(self, name: str) -> str | None:
-        return _meta_in(self._db, name)
+        return _read_meta(self._db, name)
 
     def _put_meta(self, name: str, value: str) -> None:
         self._db.execute("INSERT OR REPLACE INTO view_meta VALUES (?, ?)", (name, value))
@@ -345,7 +345,7 @@ class SqliteStore:
 def has_other_version(database: sqlite3.Connection) -> bool:
     """Return whether a file has the views of another release, which opening a store would delete."""
     exists = database.execute("SELECT 1 FROM sqlite_master WHERE name = 'view_meta'").fetchone()
-    return bool(exists) and _meta_in(database, "version") not in {None, str(VERSION)}
+    return bool(exists) and _read_meta(database, "version") not in {None, str(VERSION)}
 
 
 def distrust(database: sqlite3.Connection) -> None:
@@ -358,13 +358,13 @@ def _build_where(matches: Sequence[Match]) -> tuple[str, list[str]]:
     return " AND instr(r.fields, ?) > 0" * len(matches), [trace(match) for match in matches]
 
 
-def _meta_in(database: sqlite3.Connection, name: str) -> str | None:
+def _read_meta(database: sqlite3.Connection, name: str) -> str | None:
     row = database.execute("SELECT value FROM view_meta WHERE name = ?", (name,)).fetchone()
     return row[0] if row else None
 
 
 def _checkpoint_in(database: sqlite3.Connection) -> Checkpoint | None:
-    text = _meta_in(database, "checkpoint")
+    text = _read_meta(database, "checkpoint")
     if text is None:
         return None
     offset, position = text.split(" ")

@@ -69,7 +69,7 @@ OnIndexed = Callable[[Sequence[FactRecord], float], None]
 """Called with the records of a batch and the seconds that it took, for metrics."""
 
 
-class Room(NamedTuple):
+class EmbeddingBudget(NamedTuple):
     """How embedding shares the process with other work.
 
     `threads` run the model, so that the event loop stays free. `texts` returns how many texts may be embedded before it
@@ -99,7 +99,7 @@ class Indexer:
         vectors: Vectors,
         embedder: Embedder,
         partition: int = 0,
-        room: Room = Room(),  # noqa: B008 -- immutable
+        room: EmbeddingBudget = EmbeddingBudget(),  # noqa: B008 -- immutable
         *,
         indexed: OnIndexed = lambda *_: None,
     ) -> None:
@@ -134,7 +134,7 @@ class Indexer:
         read = await self._log.facts(self._partition, self.offset, BATCH)
         records = _take_within([record for record in read if record.offset < end], _BATCH_CHARACTERS, _work)
         if not records:
-            if read or await self._only_markers_before(end):
+            if read or await self._has_only_markers_before(end):
                 self.offset, self.behind = end, 0
             return 0
         begun = time.monotonic()
@@ -167,7 +167,7 @@ class Indexer:
             await self._look_ahead(end)
         return len(records)
 
-    async def _only_markers_before(self, end: int) -> bool:
+    async def _has_only_markers_before(self, end: int) -> bool:
         """Tell whether no record is left. Views pass the marker that ends Kafka's log, and so must the index."""
         return await self._log.end(self._partition) >= end and not await self._log.facts(
             self._partition, self.offset, 1

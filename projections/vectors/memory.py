@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from mnemolog.domain.ports.storage import Point, Scope
 
 
-class _Stored(NamedTuple):
+class _StoredVector(NamedTuple):
     version: int
     scope: Scope
     vector: NDArray[np.float32]
@@ -68,7 +68,7 @@ class MemoryVectors:
         self._forget()
 
     def _forget(self) -> None:
-        self._points: dict[str, _Stored] = {}
+        self._points: dict[str, _StoredVector] = {}
         self._scopes: dict[Scope, set[str]] = {}
         self._gone: set[str] = set()
         self._checkpoints: dict[int, int] = {}
@@ -97,7 +97,7 @@ class MemoryVectors:
         if point.id in self._gone or (stored is not None and stored.version >= point.version):
             return
         self._remove(point.id)
-        self._points[point.id] = _Stored(point.version, point.scope, _normalise_vector(vector))
+        self._points[point.id] = _StoredVector(point.version, point.scope, _normalise_vector(vector))
         self._scopes.setdefault(point.scope, set()).add(point.id)
 
     def _remove(self, identifier: str) -> None:

@@ -61,7 +61,7 @@ def cut_through_equals(hits: Sequence[VectorHit], top: int) -> bool:
     return len(hits) > top and hits[top - 1].similarity == hits[top].similarity
 
 
-def just_below(hit: VectorHit) -> float | None:
+def lower_threshold(hit: VectorHit) -> float | None:
     """Return a score threshold that includes all hits as similar as this one.
 
     None stands for no threshold, because all cosines below 0 count as equal.

@@ -70,12 +70,12 @@ class IndexComparison:
 class Reindexer:
     """Fills and compares indexes for all partitions of a log."""
 
-    def __init__(self, log: Log, store: Store, partitions: int, told: OnProgress, seed: int) -> None:
-        """`told` is called with the progress; `seed` selects the samples."""
+    def __init__(self, log: Log, store: Store, partitions: int, on_progress: OnProgress, seed: int) -> None:
+        """`on_progress` is called with the progress; `seed` selects the samples."""
         self._log = log
         self._store = store
         self._partitions = range(partitions)
-        self._told = told
+        self._on_progress = on_progress
         self._random = random.Random(seed)  # noqa: S311 -- it draws samples
         self._filled = [0] * partitions
 
@@ -91,7 +91,7 @@ class Reindexer:
                     filling.discard(partition)
             self._filled = [max(indexer.offset, 0) for indexer in indexers]
             done = sum(min(one.offset, end) for one, end in zip(indexers, ends, strict=True))
-            self._told("fill", done if filling else sum(ends), sum(ends))
+            self._on_progress("fill", done if filling else sum(ends), sum(ends))
 
     async def compare(self, new: Index, old: Index | None) -> IndexComparison:
         """Search for the samples in both indexes."""
@@ -104,7 +104,7 @@ class Reindexer:
                 theirs = await _search_sample(old, sample)
                 found_before += await self._finds(theirs, sample)
                 common += len({hit.id for hit in ours} & {hit.id for hit in theirs}) / max(len(theirs), 1)
-            self._told("compare", done + 1, len(samples))
+            self._on_progress("compare", done + 1, len(samples))
         return IndexComparison(len(samples), found_before if old else None, found, common / max(len(samples), 1))
 
     async def _read_view_offset(self, partition: int) -> int:

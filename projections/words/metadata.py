@@ -85,7 +85,7 @@ class Metadata:
                 found &= np.logical_or.reduce([self._evaluate(option) for option in test.options])
             else:
                 column = self._column(test.key)
-                found &= np.array([test.met_by(value) for value in column.values], bool)[column.places]
+                found &= np.array([test.is_met_by(value) for value in column.values], bool)[column.places]
         return found
 
     def _column(self, key: str) -> _Column:

@@ -18,7 +18,7 @@ from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.owner_cache import OwnerCache
 from mnemolog.projections.views import keys
 from mnemolog.projections.words.metadata import Meeting, Metadata
-from mnemolog.projections.words.scoring import Scores, Texts
+from mnemolog.projections.words.scoring import Scores, TermIndex
 
 _MOST_BYTES = 64 << 20
 _FIRST, _FEW = 8, 500
@@ -46,7 +46,7 @@ class WordMatches(NamedTuple):
     names: Sequence[TextVersion]
     places: Mapping[str, int]
     scores: Scores
-    texts: Texts
+    texts: TermIndex
     meeting: Meeting | None = None
     identical: Sequence[int] = ()
 
@@ -80,7 +80,7 @@ class _Memories:
     def __init__(self) -> None:
         self.names: list[TextVersion] = []
         self.places: dict[str, int] = {}
-        self.texts = Texts()
+        self.texts = TermIndex()
         self.metadata = Metadata([])
         self._retired: set[int] = set()
         self._replaced: list[int] = []
@@ -198,7 +198,7 @@ class _Owner:
         """Do nothing: no work is under way between searches."""
 
 
-class Words:
+class WordSearch:
     """Searches by words; belongs to one event loop."""
 
     def __init__(self, store: Store) -> None:

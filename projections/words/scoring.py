@@ -136,7 +136,7 @@ class _Part:
         return found if self._kept is None else found * self._kept
 
 
-class Texts:
+class TermIndex:
     """The terms of an owner's texts, in their order. The texts themselves are not kept."""
 
     def __init__(self, parts: Sequence[_Part] = (), many: int = 0, length: int = 0, usual: float = 1.0) -> None:
@@ -158,14 +158,14 @@ class Texts:
             last = parts.pop().terms.concatenate(last)
         self._parts, self._many, self._length, self._usual = [*parts, _Part(last, usual)], many, length, usual
 
-    def keep(self, kept: NDArray[np.bool_]) -> Texts:
+    def keep(self, kept: NDArray[np.bool_]) -> TermIndex:
         """Return a cheap copy with only some of the texts, at their places. Call its `add` before it scores."""
         parts, start, length = [], 0, 0
         for part in self._parts:
             own = kept[start : start + part.many]
             parts.append(part.keep(own))
             start, length = start + part.many, length + int(part.lengths[own].sum())
-        return Texts(parts, int(kept.sum()), length, self._usual)
+        return TermIndex(parts, int(kept.sum()), length, self._usual)
 
     def drop(self, place: int) -> None:
         """Forget a text. The others keep their places."""

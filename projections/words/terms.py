@@ -62,7 +62,7 @@ def terms(texts: Sequence[str], *, asked: bool = False) -> Codes:
     A single character of a script without spaces is a term, too, so that it is found alone. In a query (`asked`), it is
     one only if it has no such neighbour.
     """
-    plains = [plain(text[:LONGEST]) for text in texts]
+    plains = [normalize_text(text[:LONGEST]) for text in texts]
     joined = "\0".join(["", *plains, ""])
     characters = np.frombuffer(joined.encode("utf-32-le"), np.uint32)
     places = np.repeat(np.arange(len(plains) + 1, dtype=np.uint64), [1, *(len(text) + 1 for text in plains)])
@@ -82,7 +82,7 @@ def terms(texts: Sequence[str], *, asked: bool = False) -> Codes:
     return mixed
 
 
-def plain(text: str) -> str:
+def normalize_text(text: str) -> str:
     """Return a text without differences that are ignored in comparisons."""
     if not text.isascii():
         apart = unicodedata.normalize("NFKD", text).casefold()

@@ -60,7 +60,7 @@ def test_a_redis_that_may_evict_is_refused_until_it_does_not(server: RedisServer
 
 def test_a_setting_that_changes_while_all_runs_is_noticed(server: RedisServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Within a minute: here, at once."""
-    monkeypatch.setattr(fitness.Fitness.__init__, "__defaults__", (0.0,))
+    monkeypatch.setattr(fitness.FitnessCheck.__init__, "__defaults__", (0.0,))
 
     async def story(store: RedisStore) -> None:
         assert await store.apply(0, 0, ROWS, ONE) == "applied"

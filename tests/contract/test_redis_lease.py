@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.redis_store.client import Wire
+from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.projections.redis_store.versions import hold_lease
 from tests.contract.test_store import story
 from tests.redis_stores import Corner
@@ -26,7 +26,7 @@ def corner() -> Iterator[Corner]:
     asyncio.run(given_one.clear())
 
 
-async def left(wire: Wire, key: str) -> int:
+async def left(wire: RedisTransport, key: str) -> int:
     """Return how many ms a lease lasts; below 0 there is none."""
     (answer,) = await wire.ask(("PTTL", key))
     return int(answer)

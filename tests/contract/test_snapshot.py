@@ -327,7 +327,7 @@ def test_a_state_reads_through_to_its_snapshot(reopen: Callable[[], Snapshot]) -
     )  # fmt: skip
     state = State(reopen())
     assert (state.offset, state.position, state.last_command) == (42, Position(1, 17), "last-command")
-    assert [state.outside(1, n, 2) for n in range(3)] == [True, False, False]
+    assert [state.is_outside_window(1, n, 2) for n in range(3)] == [True, False, False]
     delta = empty_delta()
     delta.streams["a"] = Stream(HEAD, Ended())
     delta.keys[b"k"] = delta.groups["m"] = delta.tokens["a", 0] = None
@@ -341,8 +341,8 @@ def test_a_state_reads_through_to_its_snapshot(reopen: Callable[[], Snapshot]) -
         assert [row.version for row in state.list_facts("a", None, 3)] == [1, 3, 4]
         assert [row.version for row in state.list_facts("a", "b", 3)] == [6]
         assert sorted(row.version for row in state.written_versions("a", [0, 1, 6])) == [1, 6]
-        assert [state.outside(1, n, 2) for n in range(3)] == [True, False, False]
-        assert not state.outside(1, 0, 3)
+        assert [state.is_outside_window(1, n, 2) for n in range(3)] == [True, False, False]
+        assert not state.is_outside_window(1, 0, 3)
         assert state.slot(1) == Slot(6, 1)
         state.save()
         state = State(reopen())
@@ -367,8 +367,8 @@ def test_what_has_left_a_window_is_what_a_count_says(reopen: Callable[[], Snapsh
         newest = sorted(known.values(), reverse=True)
         for size in (2, RULES.window_size):
             asked = dice.choices(newest, k=6) if newest else []
-            assert [state.outside(1, n, size) for n in asked] == [n not in newest[:size] for n in asked]
-            assert not state.outside(2, 0, size)
+            assert [state.is_outside_window(1, n, size) for n in asked] == [n not in newest[:size] for n in asked]
+            assert not state.is_outside_window(2, 0, size)
 
 
 # ---- what only a file does -------------------------------------------------------------------------------------------

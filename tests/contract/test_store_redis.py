@@ -20,8 +20,8 @@ from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.redis_store import versions
-from mnemolog.projections.redis_store.client import Link, RedisCommand, Wire, connect
-from mnemolog.projections.redis_store.plan import Names
+from mnemolog.projections.redis_store.client import Link, RedisCommand, RedisTransport, connect
+from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.redis_store.store import RedisStore
 from tests import wishes
 from tests.contract.test_store import at, story, write
@@ -287,10 +287,10 @@ async def test_a_redis_that_hangs_is_unavailable_on_a_new_connection_too() -> No
     try:
         async with asyncio.timeout(20):
             with pytest.raises(Unavailable, match="Redis"):
-                await Wire(hasty).ask(("PING",))
+                await RedisTransport(hasty).ask(("PING",))
             while not connected.empty():
                 await connected.get_nowait()
-            asked = asyncio.create_task(Wire(patient).ask(("PING",)))
+            asked = asyncio.create_task(RedisTransport(patient).ask(("PING",)))
             closed = await connected.get()
             asked.cancel()
             await closed
@@ -318,7 +318,7 @@ async def test_a_key_is_followed_from_node_to_node() -> None:
         nodes.append(await asyncio.start_server(node, "127.0.0.1", 0))
         port = nodes[-1].sockets[0].getsockname()[1]
         answer = b"-MOVED %d 127.0.0.1:%d\r\n" % (key_slot(b"k"), port)
-    wire = Wire(connect(f"redis://127.0.0.1:{port}"))
+    wire = RedisTransport(connect(f"redis://127.0.0.1:{port}"))
     assert await wire.ask(("GET", "k")) == [b"tea"]
     await wire.close()
     for one in nodes:
@@ -372,7 +372,7 @@ async def test_guarantee_5_discarded_views_are_refused_at_once_and_removed_befor
     reader.expect(0, 0)
     with pytest.raises(Unavailable, match="it has nothing"):
         await reader.rows(0, ["k0"])
-    names = Names(corner.app, "1", 0)
+    names = PartitionKeys(corner.app, "1", 0)
     await wire.ask(("GET", names.checkpoint))
     async with wire.link(names.checkpoint) as link:
         zombie = Late(link)

@@ -18,7 +18,7 @@ from mnemolog.domain.ports.storage import Scope, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.qdrant_index.client import Collection, CollectionMissing, connect, models_in
 from mnemolog.projections.qdrant_index.index import QdrantVectors
-from mnemolog.projections.qdrant_index.recall import recalls
+from mnemolog.projections.qdrant_index.recall import measure_recalls
 from mnemolog.projections.vectors.points import ModelMismatchError
 from tests import qdrants
 from tests.contract.test_vectors import DIMENSION, MODEL, SCOPE, identifier, point, vector
@@ -282,6 +282,6 @@ async def test_a_crowded_scope_is_searched_through_the_servers_index(shared: qdr
     await another(shared, exact_up_to=30).search(SCOPE, vector(3), 10)
     await another(shared, exact_up_to=math.inf).search(SCOPE, vector(3), 10)
     assert asked == [False, True, True, True]
-    first, second = await recalls(shared.client, shared.where, samples=20)
+    first, second = await measure_recalls(shared.client, shared.where, samples=20)
     assert (first.memories, second.memories) == (30, 1)
     assert min(first.near, first.between, second.near, second.between) > 0.5

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, in_order
+from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, select_newest
 
 
 class MemoryUsage:
@@ -21,7 +21,7 @@ class MemoryUsage:
 
     async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first."""
-        return in_order(filter(wanted.fits, self._kept.values()), limit)
+        return select_newest(filter(wanted.fits, self._kept.values()), limit)
 
     async def count(self, wanted: UsageFilter) -> int:
         """Return the number of matching records."""

@@ -68,7 +68,7 @@ class Keeper:
         for policy in await due.policies():
             for category in CATEGORIES:
                 cutoff = cutoff_of(policy, category, world.now)
-                if cutoff is not None and (count := await due.older(policy.tenant, category, cutoff)):
+                if cutoff is not None and (count := await due.count_older(policy.tenant, category, cutoff)):
                     found.append(f"{count} {category} of {policy.tenant}")
         for partition in range(world.partitions):
             for kind in (*strategy.KINDS, "expiry"):

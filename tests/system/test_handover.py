@@ -8,7 +8,7 @@ import pytest
 
 from mnemolog.domain.codec import encode_command
 from mnemolog.runtime.distributed.sequencing import create_role
-from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
@@ -46,7 +46,7 @@ def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_p
 
     monkeypatch.setattr(SequencerLoop, "catch_up", held_back)
     shared = {"kafka": cluster.servers, "partitions": 2, "topic_prefix": cluster.prefix, "handover_seconds": 600}
-    old, new = (create_role(Settings(data=tmp_path / name, **shared), Watch()) for name in ("old", "new"))
+    old, new = (create_role(Settings(data=tmp_path / name, **shared), Instrumentation()) for name in ("old", "new"))
 
     async def run():
         log = KafkaLog(cluster)

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from mnemolog.cli.main import main
-from mnemolog.projections.redis_store.client import Wire, connect
+from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.runtime.data_folder import Folder, SequencingLock
 from mnemolog.runtime.process import pool
 from tests.brokers import Kafka
@@ -97,7 +97,7 @@ async def _change_rows(deployment: Deployment) -> None:
     assert keys
     for key in keys:
         await client.set(key, forged(await client.get(key), changed=1))
-    await Wire(client).close()
+    await RedisTransport(client).close()
 
 
 def test_views_of_a_folder_are_filled_again_in_place(tmp_path: Path) -> None:

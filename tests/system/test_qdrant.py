@@ -20,7 +20,7 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.qdrant_index.client import Collection, connect, drop_others, resolve_alias
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.qdrant_index.migration import IndexedModel, Migration
-from mnemolog.projections.vectors.indexer import Indexer, Room
+from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.projections.vectors.points import ModelMismatchError
 from mnemolog.runtime.distributed.qdrant import index
@@ -77,7 +77,7 @@ class Plant:
             self._tasks[partition] = asyncio.create_task(index(begun, self.store, condition, Metrics()))
 
     async def _begun(self, vectors: QdrantVectors, partition: int) -> Indexer:
-        return Indexer(self.history.log, self.store, vectors, EMBEDDER, partition, Room(self._threads))
+        return Indexer(self.history.log, self.store, vectors, EMBEDDER, partition, EmbeddingBudget(self._threads))
 
     async def settled(self) -> None:
         """Wait until Qdrant holds, point by point, what one indexer makes of the whole log in memory."""

@@ -18,7 +18,7 @@ from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.projections.rebuild import Rebuild, Rebuilt
+from mnemolog.projections.rebuild import Rebuild, RebuildResult
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.contract.test_store_redis import same_answers, same_store
 from tests.doubles.store import MemoryStore
@@ -307,7 +307,7 @@ async def test_guarantee_6_of_two_rebuilds_at_once_one_is_refused(server: RedisS
     done = await asyncio.gather(*(rebuild(here).run() for _ in range(2)), return_exceptions=True)
     (refused,) = [one for one in done if isinstance(one, Unavailable)]
     assert "a rebuild of the projections is already running" in str(refused)
-    assert [one.flipped for one in done if isinstance(one, Rebuilt)] == [True]
+    assert [one.flipped for one in done if isinstance(one, RebuildResult)] == [True]
     await here.settled()
     assert (await rebuild(here).run()).version == "3"
     await here.settled()

@@ -15,7 +15,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.rebuild import Rebuild
-from mnemolog.projections.redis_store.client import Wire, connect
+from mnemolog.projections.redis_store.client import RedisTransport, connect
 from tests.contract.test_store_redis import same_answers, same_store
 from tests.doubles.store import MemoryStore
 from tests.histories import Told
@@ -85,7 +85,10 @@ def test_a_node_that_has_gone_is_forgotten() -> None:
 
     async def told() -> None:
         client = connect(shared_cluster())
-        wire, key = Wire(client), next(f"{{{n}}}" for n in range(99) if key_slot(f"{{{n}}}".encode()) > SLOTS * 2 // 3)
+        wire, key = (
+            RedisTransport(client),
+            next(f"{{{n}}}" for n in range(99) if key_slot(f"{{{n}}}".encode()) > SLOTS * 2 // 3),
+        )
         await wire.ask(("SET", key, "1"))
         client.failed(client.pool(key), MovedError(f"{key_slot(key.encode())} 127.0.0.1:{free_port()}"))
         assert await wire.ask(("GET", key)) == [b"1"]

@@ -17,7 +17,7 @@ from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.producers import Away, Invalid, NotAllowed, Publisher
-from mnemolog.projections.redis_store.client import Wire
+from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.runtime.distributed.clients import redis
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import kafka_options
@@ -148,7 +148,7 @@ def test_redis_lets_nobody_in_without_all_of_it(wrong: dict[str, str], secured: 
         wrong = {"redis": secured.redis["redis"].replace("rediss://", "redis://")}
 
     async def asked(found: Settings) -> None:
-        wire = Wire(redis(found))
+        wire = RedisTransport(redis(found))
         try:
             assert await wire.ask(("PING",)) == [b"PONG"]
         finally:

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from aiokafka.errors import KafkaError
 
-from deploy.stack.kafka import Broker, CannotStart, several
+from deploy.stack.kafka import Broker, CannotStart, start_cluster
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.domain.values.ids import partition_of
@@ -35,7 +35,7 @@ _PARTITIONS = 2
 def three(tmp_path: Path) -> Iterator[tuple[Sequence[Broker], Cluster]]:
     """Start them, and create topics as for production. Only the first broker is named to clients."""
     try:
-        started = several(tmp_path / "kafka")
+        started = start_cluster(tmp_path / "kafka")
     except CannotStart as error:
         skip_or_fail(f"no local Kafka: {error}")
     try:

@@ -4,7 +4,7 @@ import pytest
 
 from mnemolog.consumers import Malformed, MessageAdded, Tombstone, decode_record
 from mnemolog.domain.values.topics import FACTS
-from mnemolog.workers.log.kafka_records import produced_by
+from mnemolog.workers.log.kafka_records import group_by_topic
 from tests import wishes
 from tests.unit.domain.test_sequencer import Partition
 
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.unit
 
 
 def decode_all(transaction):
-    return [decode_record(*record) for record in produced_by(transaction)[FACTS]]
+    return [decode_record(*record) for record in group_by_topic(transaction)[FACTS]]
 
 
 def test_an_erasure_names_what_the_changes_named():
@@ -26,7 +26,7 @@ def test_an_erasure_names_what_the_changes_named():
 
 
 def test_a_newer_type_is_passed_on_and_a_foreign_record_is_refused():
-    ((key, value, headers),) = produced_by(Partition().run(wishes.add_memory("tea")))[FACTS]
+    ((key, value, headers),) = group_by_topic(Partition().run(wishes.add_memory("tea")))[FACTS]
     change = decode_record(key, value, dict(headers) | {"ce_type": "memory.pinned.v1"})
     assert (change.payload, change.fields["content"]) == (None, "tea")
     with pytest.raises(Malformed, match="no record of"):

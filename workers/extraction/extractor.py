@@ -33,7 +33,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.extraction.backoff import Backoff
 from mnemolog.extraction.model import INTERRUPTIONS, InvalidAnswer, Meter, ModelUnavailable, Reader
 from mnemolog.extraction.pieces import Line, pack, split_line
-from mnemolog.extraction.reading import Finding, normalize, read_piece
+from mnemolog.extraction.reading import ExtractedSentence, normalize, read_piece
 
 ACTOR = "operator/extraction"
 """Not a worker's: the log remembers its commands, so one that was sent twice is answered as the first time."""
@@ -52,8 +52,8 @@ class _Refused(MnemologError):
 class _Progress:
     """What is paid for of a due session: by the hashes of its lines, the findings of a piece; None if it failed."""
 
-    pieces: dict[frozenset[int], Sequence[Finding] | None] = field(default_factory=dict)
-    stored: Sequence[Finding] = ()
+    pieces: dict[frozenset[int], Sequence[ExtractedSentence] | None] = field(default_factory=dict)
+    stored: Sequence[ExtractedSentence] = ()
     interruptions: int = 0
     backoff: Backoff = field(default_factory=Backoff)
 
@@ -144,7 +144,11 @@ class SessionExtractor:
         return False
 
     async def _store(
-        self, talk: _Session, found: Sequence[Finding], before: dict[str, tuple[str, int]], through: int | None
+        self,
+        talk: _Session,
+        found: Sequence[ExtractedSentence],
+        before: dict[str, tuple[str, int]],
+        through: int | None,
     ) -> None:
         """Write the memories. With `through`, the time of the newest event, the session is complete."""
         written: list[Accepted] = []
@@ -181,7 +185,9 @@ class SessionExtractor:
             if str(row.get("key", "")).startswith(_make_key(talk, ""))
         }
 
-    async def _read(self, talk: _Session, events: Sequence[EventRow], progress: _Progress) -> Sequence[Finding]:
+    async def _read(
+        self, talk: _Session, events: Sequence[EventRow], progress: _Progress
+    ) -> Sequence[ExtractedSentence]:
         """Ask about the lines that are not paid for yet. Return what was found in all of them, the same text once."""
         reader = replace(self._reader, model=talk.space["llm_model_name"] or self._reader.model)
         custom = talk.space["custom_instructions"] or ""

@@ -28,7 +28,7 @@ PATIENCE = 45.0
 """Seconds that stopping may take. The supervisors in `deploy` wait longer before they kill."""
 
 
-class Hosted(Protocol):
+class WorkerService(Protocol):
     """A service of a worker process."""
 
     async def run(self) -> None:
@@ -88,7 +88,7 @@ class _HostedService(Service):
 
     abstract = False
 
-    def __init__(self, hosted: Hosted, ending: _ExitWatchdog, **options: Any) -> None:
+    def __init__(self, hosted: WorkerService, ending: _ExitWatchdog, **options: Any) -> None:
         self._hosted = hosted
         self._ending = ending
         super().__init__(**options)
@@ -110,7 +110,7 @@ class _HostedService(Service):
         await self._hosted.stop()
 
 
-def host(name: str, hosted: Sequence[Hosted], data: Path, patience: float = PATIENCE) -> None:
+def host(name: str, hosted: Sequence[WorkerService], data: Path, patience: float = PATIENCE) -> None:
     """Run all services in this process until a signal or a failure ends it. Never returns: raises SystemExit.
 
     After the signal or failure, the process ends within `patience` seconds.

@@ -31,7 +31,7 @@ from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, INBOX
 from mnemolog.workers.inbox.offsets import GROUP, fetch_commits
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 from mnemolog.workers.log.kafka_reader import Reader
-from mnemolog.workers.log.kafka_records import Produced, command_of, encode_dead_letter, headers_of
+from mnemolog.workers.log.kafka_records import ProducedRecord, command_of, encode_dead_letter, headers_of
 
 _log = logging.getLogger(__name__)
 _BATCH = 200
@@ -116,7 +116,7 @@ class Router:
         return records
 
     async def _forward(self, records: Sequence[CommandRecord]) -> None:
-        outgoing: list[tuple[str, int, Produced]] = []
+        outgoing: list[tuple[str, int, ProducedRecord]] = []
         for record in records:
             command = self._make_command(record)
             if isinstance(command, Rejected):
@@ -124,7 +124,7 @@ class Router:
             elif (record.offset, command.headers["ce_id"]) not in self._forwarded:
                 headers = headers_of({**command.headers, ORIGIN: f"{self._at.partition}@{record.offset}"})
                 partition = partition_of(int(command.key), self._cluster.partitions)
-                outgoing.append((COMMANDS, partition, Produced(command.key.encode(), command.value, headers)))
+                outgoing.append((COMMANDS, partition, ProducedRecord(command.key.encode(), command.value, headers)))
         await self._send(outgoing)
 
     def _make_command(self, record: CommandRecord) -> CommandRecord | Rejected:
@@ -137,7 +137,7 @@ class Router:
             return Rejected(Reason.MALFORMED, f"the event cannot be encoded as a command: {type(error).__name__}")
         return TOO_LARGE if len(command.value or b"") > COMMAND_LIMIT else command
 
-    def _refuse(self, offset: int, refusal: Rejected) -> tuple[str, int, Produced]:
+    def _refuse(self, offset: int, refusal: Rejected) -> tuple[str, int, ProducedRecord]:
         letter = make_dead_letter(self._at.partition, offset, refusal)
         self.refused += 1
         return DEAD_LETTERS, self._at.partition, encode_dead_letter(letter)
@@ -150,7 +150,7 @@ class Router:
             _log.error("%s partition %d: %s", *self._at, detail)
             await self._send([self._refuse(self.position, Rejected(Reason.NOT_FOUND, detail))])
 
-    async def _send(self, outgoing: Sequence[tuple[str, int, Produced]]) -> None:
+    async def _send(self, outgoing: Sequence[tuple[str, int, ProducedRecord]]) -> None:
         sent = [
             await self._producer.send(self._cluster.topic(topic), value, key, partition, headers=headers)
             for topic, partition, (key, value, headers) in outgoing

@@ -24,7 +24,14 @@ from mnemolog.domain.values.records import CommandRecord, FactRecord, OutcomeRec
 from mnemolog.domain.values.topics import COMMANDS, FACTS, OUTCOMES
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 from mnemolog.workers.log.kafka_reader import Reader
-from mnemolog.workers.log.kafka_records import Fetched, command_of, fact_of, headers_of, outcome_of, produced_by
+from mnemolog.workers.log.kafka_records import (
+    FetchedRecord,
+    command_of,
+    fact_of,
+    group_by_topic,
+    headers_of,
+    outcome_of,
+)
 from mnemolog.workers.log.kafka_topics import inspect
 from mnemolog.workers.log.kafka_transaction import Writer
 
@@ -176,7 +183,7 @@ class KafkaLog:
         The transaction's marker comes next, then the next fact. Raises Fenced if the partition was not taken or was
         lost.
         """
-        records = produced_by(transaction)
+        records = group_by_topic(transaction)
         if partition not in self._writers:
             message = f"this process is not the sequencer of partition {partition}"
             raise Fenced(message)
@@ -187,7 +194,7 @@ class KafkaLog:
 
     # ---- clients -----------------------------------------------------------------------------------------------------
 
-    async def _read(self, topic: str, partition: int, start: int, limit: int) -> Sequence[Fetched]:
+    async def _read(self, topic: str, partition: int, start: int, limit: int) -> Sequence[FetchedRecord]:
         reader = self._readers.get((topic, partition))
         if reader is None:
             reader = self._readers[topic, partition] = Reader(self._cluster, topic, partition)

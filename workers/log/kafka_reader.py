@@ -27,7 +27,7 @@ from aiokafka.errors import KafkaError, OffsetOutOfRangeError
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import is_full_page, page_of
 from mnemolog.workers.log.kafka_cluster import FETCH_BYTES, Cluster, let_go
-from mnemolog.workers.log.kafka_records import Fetched
+from mnemolog.workers.log.kafka_records import FetchedRecord
 
 _MARKER, _MARKER_LOOK = 0.5, 0.02
 """Seconds in which a marker should follow its records, and between looks for it."""
@@ -51,14 +51,14 @@ class Reader:
         self._at = TopicPartition(cluster.topic(topic), partition)
         self._consumer: AIOKafkaConsumer | None = None
         self._lock = asyncio.Lock()
-        self._fetched: list[Fetched] = []
+        self._fetched: list[FetchedRecord] = []
         self._fetched_at = 0.0
         self._start = self._next = -1
         """Where the previous read began and ended."""
         self._unmarked, self._known_end = False, 0
         """Whether the previous read returned records, and which end its caller knew of."""
 
-    async def read(self, start: int, limit: int, known_end: int = 0) -> Sequence[Fetched]:
+    async def read(self, start: int, limit: int, known_end: int = 0) -> Sequence[FetchedRecord]:
         """Return at most `limit` records from offset `start` on; wait a little if there are none. Raises Unavailable.
 
         1. Seek, unless the previous read ended at `start`, or has fetched all that is asked for.
@@ -93,7 +93,7 @@ class Reader:
             self._consumer = consumer
         return self._consumer
 
-    async def _read(self, start: int, limit: int, known_end: int) -> Sequence[Fetched]:
+    async def _read(self, start: int, limit: int, known_end: int) -> Sequence[FetchedRecord]:
         consumer = await self._open()
         begun = time.monotonic()
         records = self._fetched[bisect_left(self._fetched, start, key=lambda record: record.offset) :]
@@ -135,7 +135,7 @@ class Reader:
         self._fetched, self._next, self._unmarked = records, page[-1].offset + 1 if page else start, bool(page)
         return page
 
-    async def _from_another(self, start: int, limit: int, known_end: int) -> Sequence[Fetched]:
+    async def _from_another(self, start: int, limit: int, known_end: int) -> Sequence[FetchedRecord]:
         """Read from the first offset that the log still has, if that is after `start`.
 
         Return nothing if `start` is after the end of the log.

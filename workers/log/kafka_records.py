@@ -26,7 +26,7 @@ from mnemolog.domain.values.topics import DEAD_LETTERS, FACTS, OUTCOMES
 _MICROSECONDS = 1_000
 
 
-class Fetched(Protocol):
+class FetchedRecord(Protocol):
     """A record as the Kafka client returns it; read-only."""
 
     @property
@@ -41,7 +41,7 @@ class Fetched(Protocol):
     def headers(self) -> Sequence[tuple[str, bytes | None]]: ...  # noqa: D102
 
 
-class Produced(NamedTuple):
+class ProducedRecord(NamedTuple):
     """A record as the Kafka client sends it."""
 
     key: bytes
@@ -58,14 +58,14 @@ def _texts(headers: Iterable[tuple[str, bytes | None]], errors: str) -> dict[str
     return {name: (raw or b"").decode("utf-8", errors) for name, raw in headers}
 
 
-def command_of(record: Fetched) -> CommandRecord:
+def command_of(record: FetchedRecord) -> CommandRecord:
     """Convert a record of the command topic, whoever wrote it. Its time is the broker's (LogAppendTime)."""
     key = (record.key or b"").decode("utf-8", "replace")
     headers = _texts(record.headers, "replace")
     return CommandRecord(key, headers, record.value, record.offset, record.timestamp * _MICROSECONDS)
 
 
-def fact_of(record: Fetched) -> FactRecord:
+def fact_of(record: FetchedRecord) -> FactRecord:
     """Convert a record of the fact topic. Raises Corrupt if it is not valid UTF-8: no sequencer has written it."""
     try:
         key = (record.key or b"").decode()
@@ -75,27 +75,27 @@ def fact_of(record: Fetched) -> FactRecord:
         raise Corrupt(message) from error
 
 
-def outcome_of(record: Fetched) -> tuple[int, OutcomeRecord]:
+def outcome_of(record: FetchedRecord) -> tuple[int, OutcomeRecord]:
     """Convert a record of the outcome topic; return its offset, too."""
     return record.offset, OutcomeRecord((record.key or b"").decode("utf-8", "replace"), record.value or b"")
 
 
-def encode_dead_letter(letter: DeadLetter) -> Produced:
+def encode_dead_letter(letter: DeadLetter) -> ProducedRecord:
     """Return the record of a dead letter."""
-    return Produced(letter.key.encode(), canonical_json.dumps({"reason": letter.reason}), [])
+    return ProducedRecord(letter.key.encode(), canonical_json.dumps({"reason": letter.reason}), [])
 
 
-def produced_by(transaction: Transaction) -> dict[str, list[Produced]]:
+def group_by_topic(transaction: Transaction) -> dict[str, list[ProducedRecord]]:
     """Return the records of a transaction by topic; those of the fact topic in the order that the port promises.
 
     A transaction without facts and null records always gets a control record. Without any record, nothing would be
     sent, and it would not be noticed that another process has taken the partition.
     """
-    facts = [Produced(fact.key.encode(), fact.value, headers_of(fact.headers)) for fact in transaction.facts]
-    facts += [Produced(key.encode(), None, []) for key in transaction.tombstones]
+    facts = [ProducedRecord(fact.key.encode(), fact.value, headers_of(fact.headers)) for fact in transaction.facts]
+    facts += [ProducedRecord(key.encode(), None, []) for key in transaction.tombstones]
     if transaction.control or not facts:
         headers = {"position": str(transaction.position), "command": transaction.last}
-        facts.append(Produced(CONTROL_KEY.encode(), b"{}", headers_of(headers)))
-    outcomes = [Produced(outcome.key.encode(), outcome.value, []) for outcome in transaction.outcomes]
+        facts.append(ProducedRecord(CONTROL_KEY.encode(), b"{}", headers_of(headers)))
+    outcomes = [ProducedRecord(outcome.key.encode(), outcome.value, []) for outcome in transaction.outcomes]
     letters = [encode_dead_letter(letter) for letter in transaction.dead_letters]
     return {FACTS: facts, OUTCOMES: outcomes, DEAD_LETTERS: letters}

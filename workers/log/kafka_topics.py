@@ -71,7 +71,7 @@ async def inspect(cluster: Cluster, needed: frozenset[str]) -> None:
 
     `needed` are the topics that the caller reads or writes; it may have no rights on others.
     """
-    if said := troubles(cluster, needed, await fetch_topics(cluster, needed)):
+    if said := list_topic_problems(cluster, needed, await fetch_topics(cluster, needed)):
         raise Unavailable("; ".join(said))
 
 
@@ -88,7 +88,7 @@ async def fetch_topics(cluster: Cluster, needed: Iterable[str]) -> dict[str, Exi
         await let_go(admin.close)
 
 
-def troubles(cluster: Cluster, needed: frozenset[str], there: Mapping[str, ExistingTopic]) -> list[str]:
+def list_topic_problems(cluster: Cluster, needed: frozenset[str], there: Mapping[str, ExistingTopic]) -> list[str]:
     """Return the reasons why these topics cannot be used, as sentences that tell the operator what to do."""
     said = []
     for topic in TOPICS:

@@ -26,7 +26,7 @@ from aiokafka.structs import RecordMetadata
 
 from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
-from mnemolog.workers.log.kafka_records import Produced
+from mnemolog.workers.log.kafka_records import ProducedRecord
 
 _FENCES = (ProducerFenced, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState)
 _REFUSALS = (KafkaError, IllegalOperation, AssertionError)
@@ -79,7 +79,7 @@ class Writer:
         if producer is not None:
             await let_go(producer.stop)
 
-    async def commit(self, records: Mapping[str, Sequence[Produced]]) -> Mapping[str, int]:
+    async def commit(self, records: Mapping[str, Sequence[ProducedRecord]]) -> Mapping[str, int]:
         """Commit records as one transaction; return the offset after the last record of each topic.
 
         1. Pack the records into batches first.
@@ -158,7 +158,7 @@ def _is_fenced(error: BaseException | None) -> bool:
     return error is not None
 
 
-def _pack_batches(producer: AIOKafkaProducer, records: Sequence[Produced]) -> list[BatchBuilder]:
+def _pack_batches(producer: AIOKafkaProducer, records: Sequence[ProducedRecord]) -> list[BatchBuilder]:
     """Pack records into batches, in order. A single large record may exceed the normal size of a batch."""
     batches: list[BatchBuilder] = []
     for key, value, headers in records:

@@ -22,7 +22,7 @@ from mnemolog.domain.values.errors import Corrupt, Fenced, Unavailable
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord, OutcomeRecord, Transaction, page_of
 from mnemolog.domain.values.times import DAY
 from mnemolog.workers.log import sqlite_scrub
-from mnemolog.workers.log.sqlite_checkpoint import cut_off, fold, safe_beside
+from mnemolog.workers.log.sqlite_checkpoint import can_checkpoint_concurrently, cut_off, fold
 from mnemolog.workers.log.sqlite_expiry import OLDEST_COMMAND, OLDEST_OUTCOME, shorten
 from mnemolog.workers.log.sqlite_packing import pack_headers, pack_outcome, unpack_headers, unpack_outcome
 
@@ -69,7 +69,7 @@ def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connec
         database.execute(f"PRAGMA synchronous={'FULL' if durable else 'NORMAL'}")
         database.execute("PRAGMA secure_delete=ON")
         database.execute(f"PRAGMA fullfsync={'ON' if durable else 'OFF'}")  # macOS: flush the drive's cache, too
-        database.execute(f"PRAGMA wal_autocheckpoint={_FOLD_AT if alone or safe_beside() else 0}")
+        database.execute(f"PRAGMA wal_autocheckpoint={_FOLD_AT if alone or can_checkpoint_concurrently() else 0}")
         database.execute(f"PRAGMA busy_timeout={_WAIT}")
         (version,) = database.execute("PRAGMA user_version").fetchone()
     except sqlite3.OperationalError:  # locked, read-only or full: the file itself may be intact
@@ -179,7 +179,7 @@ class SqliteLog:
         sql = f'SELECT "offset" - 1, key, headers, value FROM facts WHERE {where} ORDER BY "offset"'  # noqa: S608 -- ours
         return [_fact(row) for row in self._quick.execute(sql, (name,))]
 
-    async def owners_erased(self, tenant: str) -> Sequence[FactRecord]:
+    async def list_owner_erasures(self, tenant: str) -> Sequence[FactRecord]:
         """Return the records about erasures of owners in a tenant."""
         sql = 'SELECT "offset" - 1, key, headers, value FROM facts WHERE stream > ? AND stream < ? ORDER BY "offset"'
         return [_fact(row) for row in self._quick.execute(sql, (f"{tenant}/owner/", f"{tenant}/owner0"))]
@@ -258,7 +258,7 @@ class SqliteLog:
             return False
         if not await self.copies():
             return True
-        if sqlite_scrub.takes(self._path) > seconds:
+        if sqlite_scrub.estimate_rewrite_seconds(self._path) > seconds:
             return False
         return await self.rewrite()
 
@@ -287,7 +287,7 @@ class SqliteLog:
     @property
     def small(self) -> bool:
         """Whether rewriting the file is so fast that nobody notices the wait."""
-        return sqlite_scrub.takes(self._path) < _UNNOTICED
+        return sqlite_scrub.estimate_rewrite_seconds(self._path) < _UNNOTICED
 
     async def rewrite(self) -> bool:
         """Rewrite the file, which blocks writes for 25 ms a megabyte.
@@ -307,7 +307,7 @@ class SqliteLog:
     def _shorten_log(self) -> None:
         """Checkpoint a long write-ahead log. Where that is safe, SQLite does it within a commit."""
         log = self._path.with_name(f"{self._path.name}-wal")
-        if not safe_beside() and log.stat().st_size > _FOLD_AT * _PAGE:
+        if not can_checkpoint_concurrently() and log.stat().st_size > _FOLD_AT * _PAGE:
             fold(self._durable, self._quick)
 
     async def close(self) -> None:

@@ -30,7 +30,7 @@ _SALT = slice(16, 24)
 """Where the header of a write-ahead log has its salts, which change when it restarts."""
 
 
-def safe_beside(version: tuple[int, ...] = sqlite3.sqlite_version_info) -> bool:
+def can_checkpoint_concurrently(version: tuple[int, ...] = sqlite3.sqlite_version_info) -> bool:
     """Return whether this version of SQLite can checkpoint safely while others commit."""
     return version >= (3, 51, 3) or (3, 50, 7) <= version < (3, 51) or (3, 44, 6) <= version < (3, 45)
 
@@ -91,7 +91,7 @@ class CheckpointThread:
         """
         self._connect = connect
         self._path = path
-        self._beside = safe_beside() if beside is None else beside
+        self._beside = can_checkpoint_concurrently() if beside is None else beside
         self.damage: sqlite3.DatabaseError | None = None
         """The error if the file is damaged. The thread has ended then, and the process must end, too."""
         self._rows = 0

@@ -31,7 +31,7 @@ _OUTCOME = (
 
 def pack_headers(headers: Mapping[str, str], name: str) -> bytes:
     """Return headers as they are stored. `name` is the key of their fact, or the id of their command."""
-    return _pack(canonical_json.plain(headers), _HEADERS + name.encode())
+    return _pack(canonical_json.dumps_without_fractions(headers), _HEADERS + name.encode())
 
 
 def unpack_headers(stored: bytes | str, name: str) -> dict[str, str]:

@@ -53,7 +53,7 @@ def list_unscrubbed(database: sqlite3.Connection, place: str, limit: int = -1) -
     return [key for (key,) in database.execute(sql, (read_mark(database, place), limit))]
 
 
-def takes(path: Path) -> float:
+def estimate_rewrite_seconds(path: Path) -> float:
     """Return about how many seconds rewriting a file takes."""
     return path.stat().st_size / _BYTES_A_SECOND
 

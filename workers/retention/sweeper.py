@@ -27,8 +27,8 @@ from mnemolog.domain.aggregates.retirement import ExpiryTarget, RetireExpired
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.erasure.ranges import EraseRange, EraseTarget
 from mnemolog.domain.idempotency import WORKERS
-from mnemolog.domain.ports.retention import Category, Due, DueRecord, DueTimer, Hidden, Policy
-from mnemolog.domain.ports.usage import Usage, UsageFilter, ended_before
+from mnemolog.domain.ports.retention import Category, Due, DueRecord, DueTimer, HiddenRecord, Policy
+from mnemolog.domain.ports.usage import Usage, UsageFilter, get_hour_start
 from mnemolog.domain.values.ids import proposal_id, slot_in
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.rules import Rules
@@ -53,7 +53,7 @@ Propose = Callable[[Sequence[Envelope]], Awaitable[Sequence[Outcome]]]
 """Publishes commands and returns their outcomes in order, once reads show them. Raises Unavailable."""
 Reported = Callable[[str, str, int], None]
 """Called with (tenant, category, number just done), for example for a progress bar."""
-T = TypeVar("T", DueRecord, DueTimer, Hidden)
+T = TypeVar("T", DueRecord, DueTimer, HiddenRecord)
 
 
 class _Page(NamedTuple, Generic[T]):
@@ -66,7 +66,7 @@ class _Page(NamedTuple, Generic[T]):
     proposal: Callable[[T], Envelope | None]
 
 
-class _Flight(NamedTuple, Generic[T]):
+class _PendingBatch(NamedTuple, Generic[T]):
     """A proposed batch whose outcomes are not known yet."""
 
     things: Sequence[T]
@@ -133,8 +133,8 @@ class Retention:
             for category in CATEGORIES:
                 cutoff = cutoff_of(policy, category, as_of)
                 if cutoff is not None and tenant in {None, policy.tenant}:
-                    counts[policy.tenant, category] = await self._due.older(policy.tenant, category, cutoff)
-            if tenant in {None, policy.tenant} and self._usage and (old := usage_due(policy, as_of)):
+                    counts[policy.tenant, category] = await self._due.count_older(policy.tenant, category, cutoff)
+            if tenant in {None, policy.tenant} and self._usage and (old := find_due_usage(policy, as_of)):
                 counts[policy.tenant, USAGE] = await self._usage.count(old)
         return counts
 
@@ -166,7 +166,7 @@ class Retention:
     async def _expire_usage(self, tenant: str, as_of: int, report: RetentionReport) -> None:
         """Delete old usage records. They are not facts, so this needs no decision."""
         policy = await self._due.policy(tenant)
-        old = usage_due(policy, as_of) if policy else None
+        old = find_due_usage(policy, as_of) if policy else None
         if self._usage is None or old is None:
             return
         if removed := await self._usage.remove(old):
@@ -199,13 +199,13 @@ class Retention:
         await self._propose_pages(page, lambda timer: (timer.tenant, kind), report)
 
     async def _erase_hidden(self, partition: int, cutoff: int, report: RetentionReport) -> None:
-        async def page(skip: int, limit: int) -> _Page[Hidden]:
+        async def page(skip: int, limit: int) -> _Page[HiddenRecord]:
             found = await self._due.list_hidden(partition, cutoff, skip, limit)
             return _Page(found, lambda hidden: self._erasure(hidden, cutoff))
 
         await self._propose_pages(page, lambda hidden: (hidden.tenant, f"erased {hidden.kind}"), report)
 
-    def _erasure(self, hidden: Hidden, cutoff: int) -> Envelope | None:
+    def _erasure(self, hidden: HiddenRecord, cutoff: int) -> Envelope | None:
         match hidden.kind:
             case "session":
                 target = EraseTarget(kind="session", id=hidden.id, cutoff=cutoff, limit=_RANGE)
@@ -234,7 +234,7 @@ class Retention:
         """
         skip = 0
         before: set[T] = set()
-        flying: deque[_Flight[T]] = deque()
+        flying: deque[_PendingBatch[T]] = deque()
         earliest = 0.0
         try:
             while True:
@@ -264,13 +264,13 @@ class Retention:
                 flight.outcomes.cancel()
             await asyncio.gather(*(flight.outcomes for flight in flying), return_exceptions=True)
 
-    def _start_batch(self, fresh: Sequence[tuple[T, Envelope]]) -> _Flight[T]:
+    def _start_batch(self, fresh: Sequence[tuple[T, Envelope]]) -> _PendingBatch[T]:
         """Propose a batch without waiting for its outcomes."""
         proposed = self._propose([envelope for _, envelope in fresh])
-        return _Flight([thing for thing, _ in fresh], asyncio.ensure_future(proposed))
+        return _PendingBatch([thing for thing, _ in fresh], asyncio.ensure_future(proposed))
 
     async def _await_outcomes(
-        self, flight: _Flight[T], whose: Callable[[T], tuple[str, str]], report: RetentionReport
+        self, flight: _PendingBatch[T], whose: Callable[[T], tuple[str, str]], report: RetentionReport
     ) -> None:
         """Wait for the outcomes of a batch and count them."""
         for thing, outcome in zip(flight.things, await flight.outcomes, strict=True):
@@ -303,11 +303,11 @@ def cutoff_of(policy: Policy, category: Category, as_of: int) -> int | None:
     return None if days is None else max(0, as_of - days * DAY)
 
 
-def usage_due(policy: Policy, as_of: int) -> UsageFilter | None:
+def find_due_usage(policy: Policy, as_of: int) -> UsageFilter | None:
     """Return which usage records a tenant's policy does not keep, or None if it keeps all.
 
     A record whose hour has not ended waits for the next sweep.
     """
     if policy.usage is None:
         return None
-    return UsageFilter(policy.tenant, before=min(max(0, as_of - policy.usage * DAY), ended_before(as_of)))
+    return UsageFilter(policy.tenant, before=min(max(0, as_of - policy.usage * DAY), get_hour_start(as_of)))

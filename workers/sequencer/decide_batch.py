@@ -220,5 +220,5 @@ def _erased_memories(state: State, envelope: Envelope) -> Iterator[str]:
         case EraseRange(target=target) if target.kind == "owner":
             found = state.stream(stream(envelope.tenant, "owner", target.id))
             if found and isinstance(found.body, OwnerState):
-                rows = state.list_owned(found.body.owner, ranges.room(target))
+                rows = state.list_owned(found.body.owner, ranges.get_erase_limit(target))
                 yield from (row.stream for row in rows if kind_of(row.stream) == "memory")

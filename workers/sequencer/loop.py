@@ -17,7 +17,7 @@ from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.records import CommandRecord, Position, Transaction, page_of
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer.decide_batch import Sequencer
-from mnemolog.workers.sequencer.position import Intake
+from mnemolog.workers.sequencer.position import CommandIntake
 from mnemolog.workers.sequencer.replay import fold_to_end, replay
 from mnemolog.workers.sequencer.state import Snapshot, State
 
@@ -61,7 +61,7 @@ class SequencerLoop:
         self._replayed = replayed
         self._accept_loss = accept_loss
         self._sequencer: Sequencer | None = None
-        self._intake = Intake()
+        self._intake = CommandIntake()
         self._read_limit = BATCH
         self._standby: State | None = None
 
@@ -87,7 +87,7 @@ class SequencerLoop:
         state, self._standby = await self._load_state(), None
         read = await replay(self._log, self._partition, state, self._replayed, accept_loss=self._accept_loss)
         self._sequencer = Sequencer(state, self._rules, partition=self._partition, partitions=self._partitions)
-        self._intake = Intake()
+        self._intake = CommandIntake()
         return read
 
     async def catch_up(self) -> int:

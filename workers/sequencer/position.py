@@ -20,7 +20,7 @@ from mnemolog.domain.values.records import CommandRecord
 
 
 @dataclass(slots=True)
-class Intake:
+class CommandIntake:
     """Admits one partition's commands; `holes` counts the offsets that were skipped."""
 
     holes: int = 0

@@ -187,7 +187,7 @@ class State:
             return found
         return self._ahead[at] if at in self._ahead else self._snapshot.acceptance(slot, command)
 
-    def outside(self, slot: int, ordinal: int, size: int) -> bool:
+    def is_outside_window(self, slot: int, ordinal: int, size: int) -> bool:
         """Return whether an acceptance with this ordinal is older than the newest `size` of its slot.
 
         An erasure asks this for each fact that it removes, and counting takes milliseconds. What has left the window
@@ -246,11 +246,11 @@ class State:
         """
         changed = self._new_owned.get(owner, {})
         if not changed:
-            return self._saved_owned(owner, limit)
+            return self._load_owned(owner, limit)
         clean = self._clean(owner, changed, limit, lambda count, above: self._snapshot.list_owned(owner, count, above))
         return sorted((*clean, *(row for row in changed.values() if row)), key=lambda row: row.ordinal)[:limit]
 
-    def _saved_owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
+    def _load_owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
         if owner in self._unowned:
             return []
         saved = self._snapshot.list_owned(owner, limit)

@@ -19,7 +19,7 @@ from aiokafka import AIOKafkaProducer, ConsumerRecord, TopicPartition
 from aiokafka.errors import KafkaError
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, decode_usage, encode_usage, in_order
+from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, decode_usage, encode_usage, select_newest
 from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
 from mnemolog.domain.values.topics import USAGE
@@ -49,7 +49,7 @@ class KafkaUsage:
 
     async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first. Raises Unavailable."""
-        return in_order(await self._find_records([wanted]), limit)
+        return select_newest(await self._find_records([wanted]), limit)
 
     async def count(self, wanted: UsageFilter) -> int:
         """Return the number of matching records. Raises Unavailable."""

@@ -35,7 +35,7 @@ _NAMES = {OwnerErased.TYPE, PersonErasing.TYPE}
 
 
 @dataclass(frozen=True, slots=True)
-class By:
+class Attribution:
     """Who did something, by which command, and when (µs)."""
 
     time: int
@@ -50,8 +50,8 @@ class HidingReader:
         """Wrap a log. Nothing is known until records are read through this object."""
         self._log = log
         self._at: dict[int, int] = {}
-        self._entries: dict[tuple[str, str], By] = {}
-        self._owners: dict[tuple[str, str, str], tuple[int, By]] = {}
+        self._entries: dict[tuple[str, str], Attribution] = {}
+        self._owners: dict[tuple[str, str, str], tuple[int, Attribution]] = {}
 
     # ---- the port `Facts` --------------------------------------------------------------------------------------------
 
@@ -88,7 +88,7 @@ class HidingReader:
         """Whether anything is known to be hidden."""
         return bool(self._entries or self._owners)
 
-    def among(self, facts: Sequence[Fact]) -> Mapping[str, By]:
+    def among(self, facts: Sequence[Fact]) -> Mapping[str, Attribution]:
         """Return the hidden ones of these facts: by key of the fact, who hid it.
 
         The first fact of a stream says whose it is, so it must be among `facts` if it still exists.
@@ -106,7 +106,7 @@ class HidingReader:
                 found[fact_key(fact.stream, fact.version)] = by
         return found
 
-    def hides(self, name: str, entry: str, fields: Mapping[str, Any]) -> By | None:
+    def hides(self, name: str, entry: str, fields: Mapping[str, Any]) -> Attribution | None:
         """Return who hid an entry of a stream, or None if it is not hidden.
 
         `fields` name its owner and ordinal, or its space. A row of the views has them.
@@ -131,7 +131,7 @@ class HidingReader:
             return
         headers = record.headers
         name, entry = headers["stream"], headers["ce_subject"]
-        by = By(from_text(headers["ce_time"]), headers["actor"], headers["command"])
+        by = Attribution(from_text(headers["ce_time"]), headers["actor"], headers["command"])
         if kind_of(name) != _GROUPS:
             self._entries.setdefault((name, entry), by)
         if kind == OwnerErased.TYPE:
@@ -142,7 +142,7 @@ class HidingReader:
                 self._owners[whose] = max(self._owners.get(whose, (0, by)), (below, by), key=_below)
 
 
-class StillShown:
+class VisibilityFilter:
     """Tells which facts of a log are not being erased. It must be asked about all of them, in the log's order."""
 
     def __init__(self, hiding: HidingReader) -> None:
@@ -165,9 +165,9 @@ class StillShown:
 
 
 def _fields_of(fact: Fact) -> Mapping[str, Any]:
-    """Return the fields of a fact that `Hiding.hides` looks at, and others."""
+    """Return the fields of a fact that `HidingReader.hides` looks at, and others."""
     return dump_given(fact.payload) | {"ordinal": fact.ordinal}
 
 
-def _below(hidden: tuple[int, By]) -> int:
+def _below(hidden: tuple[int, Attribution]) -> int:
     return hidden[0]

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
-from mnemolog.audit.log_reader import About, Facts, collect_records
+from mnemolog.audit.log_reader import AuditSubject, Facts, collect_records
 from mnemolog.audit.past.being_erased import HidingReader
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryUpdated
 from mnemolog.domain.aggregates.session import EventAppended, EventUpdated, SessionCreated, SessionUpdated
@@ -34,9 +34,9 @@ _WRITTEN = (
 _COUNTED = {"version", "tokens"}
 
 
-async def earlier(log: Facts, partitions: Sequence[int], tenant: str, ids: Collection[str]) -> Earlier:
+async def read_earlier_values(log: Facts, partitions: Sequence[int], tenant: str, ids: Collection[str]) -> Earlier:
     """Return the replaced values of what has these ids, without what is being erased."""
-    of_tenant, mine, hiding = About(tenant=tenant), set(ids), HidingReader(log)
+    of_tenant, mine, hiding = AuditSubject(tenant=tenant), set(ids), HidingReader(log)
 
     def is_wanted(record: FactRecord) -> bool:
         return of_tenant.wants(record) and own_id(record.headers["stream"]) in mine

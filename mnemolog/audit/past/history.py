@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from mnemolog.audit.past.being_erased import By, HidingReader
+from mnemolog.audit.past.being_erased import Attribution, HidingReader
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased, Took
 from mnemolog.domain.integrity import canonical_json
@@ -43,7 +43,7 @@ class Change:
     new: bool
     gone: bool = False
 
-    def plain(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Return the change as JSON values, without `before` if the field is new, without `after` if it was removed."""
         before = {} if self.new else {"before": self.before}
         return {"field": self.field} | before | ({} if self.gone else {"after": self.after})
@@ -68,10 +68,10 @@ class HistoryEntry:
     actor: str | None
     command: str | None
     changes: tuple[Change, ...] = ()
-    erased: By | None = None
+    erased: Attribution | None = None
     took: int = 0
 
-    def plain(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Return the entry as JSON values, with times as ISO-8601."""
         told: dict[str, Any] = {
             "stream": self.stream,
@@ -84,7 +84,7 @@ class HistoryEntry:
             "time": None if self.time is None else to_text(self.time),
             "actor": self.actor,
             "command": self.command,
-            "changes": [change.plain() for change in self.changes],
+            "changes": [change.to_json() for change in self.changes],
         }
         if self.erased is not None:
             by = self.erased
@@ -111,7 +111,7 @@ def history(records: Iterable[FactRecord], hiding: HidingReader | None = None) -
             continue
         entries.append(_entry(fact, known))
         if isinstance(fact.payload, Erased):
-            by = By(fact.time, fact.actor, fact.command)
+            by = Attribution(fact.time, fact.actor, fact.command)
             took = fact.payload.took
             entries += [_make_erased_entry(fact, one, by) for one in took if (fact.stream, one.version) not in there]
     return sorted(entries, key=lambda entry: (entry.slot, entry.ordinal))
@@ -159,7 +159,7 @@ def _entry(fact: Fact, known: dict[tuple[str, str], dict[str, Any]]) -> HistoryE
     )
 
 
-def _make_erased_entry(fact: Fact, took: Took, by: By) -> HistoryEntry:
+def _make_erased_entry(fact: Fact, took: Took, by: Attribution) -> HistoryEntry:
     time = None if took.time is None else from_text(took.time)
     at = (fact.stream, took.version, fact.slot, took.ordinal, took.subject, "erased-fact")
     return HistoryEntry(*at, None, time, None, took.command, erased=by)

@@ -15,14 +15,14 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from mnemolog.audit.log_reader import About, Facts, pages
-from mnemolog.audit.past.being_erased import By, HidingReader
+from mnemolog.audit.log_reader import AuditSubject, Facts, pages
+from mnemolog.audit.past.being_erased import Attribution, HidingReader
 from mnemolog.audit.verification.stores import FoldedViews, Project
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.owner import ErasedBelow, erased_below, is_visible
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json, hash_chain
-from mnemolog.domain.ports.audit import NotAsked, OnProgress, ignore_progress
+from mnemolog.domain.ports.audit import InvalidQuestion, OnProgress, ignore_progress
 from mnemolog.domain.ports.queries import get_version
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position
@@ -74,7 +74,7 @@ class PastRow:
     key: str
     fields: Mapping[str, Any]
 
-    def plain(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Return the row as JSON values, with times as ISO-8601, without the fields that only views need."""
         shown = {n: to_text(v) if n in _TIMES and isinstance(v, int) else v for n, v in self.fields.items()}
         if isinstance(stored := shown.get("metadata"), str):
@@ -95,11 +95,11 @@ class LostEntry:
     stream: str
     subject: str
     versions: tuple[int, ...]
-    erased: By
+    erased: Attribution
     sure: bool
     owned: bool = True
 
-    def plain(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Return it as JSON values."""
         by = {"time": to_text(self.erased.time), "actor": self.erased.actor, "command": self.erased.command}
         said = {"stream": self.stream, "subject": self.subject, "versions": list(self.versions), "sure": self.sure}
@@ -147,11 +147,16 @@ class _Slot:
 
 
 async def replay_state(
-    log: Facts, partitions: int, about: About, moment: Moment, project: Project, told: OnProgress = ignore_progress
+    log: Facts,
+    partitions: int,
+    about: AuditSubject,
+    moment: Moment,
+    project: Project,
+    on_progress: OnProgress = ignore_progress,
 ) -> PastState:
     """Return the state of a stream, an owner or a tenant at a moment.
 
-    Raises NotAsked for a position if several partitions are concerned.
+    Raises InvalidQuestion for a position if several partitions are concerned.
 
     The log may still hold facts that were erased since, which only shows further on. Then the fold starts again without
     them.
@@ -159,13 +164,13 @@ async def replay_state(
     where = about.partitions(partitions)
     if moment.position is not None and len(where) > 1:
         message = f"a position belongs to one partition, and this question concerns {len(where)}: give a time instead"
-        raise NotAsked(message)
+        raise InvalidQuestion(message)
     erased: set[str] = set()
     hiding = HidingReader(log)
     while True:
         replay = _Replay(about, moment, FoldedViews(project, dict), erased)
         for partition in where:
-            async for page in pages(hiding, partition, told=told):
+            async for page in pages(hiding, partition, on_progress=on_progress):
                 for record in page:
                     replay.take(record)
         held = replay.held()
@@ -176,7 +181,7 @@ async def replay_state(
 
 
 class _Replay:
-    def __init__(self, about: About, moment: Moment, folded: FoldedViews, erased: set[str]) -> None:
+    def __init__(self, about: AuditSubject, moment: Moment, folded: FoldedViews, erased: set[str]) -> None:
         self._about = about
         self._moment = moment
         self._folded = folded
@@ -255,7 +260,7 @@ class _Replay:
 
     def _list_lost(self, fact: Fact, erased: Erased) -> Iterator[LostEntry]:
         slot = self._slots[fact.slot]
-        by = By(fact.time, fact.actor, fact.command)
+        by = Attribution(fact.time, fact.actor, fact.command)
         there: dict[str, list[tuple[int, bool]]] = {}
         for took in erased.took:
             known = took.time is not None and self._moment.time is not None

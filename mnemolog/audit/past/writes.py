@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 
-from mnemolog.audit.log_reader import About, Facts, collect_records, pages
+from mnemolog.audit.log_reader import AuditSubject, Facts, collect_records, pages
 from mnemolog.domain.aggregates.memory import (
     MemoryAdded,
     MemoryDeleted,
@@ -27,7 +27,7 @@ async def find_written(log: Facts, partitions: Sequence[int], tenant: str, actor
     subjects: dict[str, None] = {}
     for partition in partitions:
         async for page in pages(log, partition):
-            for headers in (record.headers for record in filter(About(tenant=tenant).wants, page)):
+            for headers in (record.headers for record in filter(AuditSubject(tenant=tenant).wants, page)):
                 if (
                     headers["actor"] == actor
                     and headers["ce_type"] in _WRITES

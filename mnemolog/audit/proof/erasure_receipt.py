@@ -9,8 +9,8 @@
    not be searched is named in `unseen` instead.
 5. `learned` names the memories that were erased with these messages. Each can get a receipt of its own.
 
-`commands_left` counts kept commands that still contain erased data. The embedded log overwrites them at once; Kafka
-keeps them until its retention ends.
+`count_kept_commands` counts kept commands that still contain erased data. The embedded log overwrites them at once;
+Kafka keeps them until its retention ends.
 
 1. An `Erased` names a command only if it was in the window at that time. Others are found by their content: they name
    the thing, or its id was made from their secret.
@@ -18,8 +18,8 @@ keeps them until its retention ends.
 3. For a session that goes on, a command counts unless all its facts still exist.
 4. For a single event, only commands count that change it or append events; an appended event has no number yet.
 
-`not_cleaned` counts erased values whose bytes are still in the log's files: the null record is written, but the log has
-not been compacted since. It reads the fact topic twice: for the keys with null records, then for their remaining
+`find_uncleaned` counts erased values whose bytes are still in the log's files: the null record is written, but the log
+has not been compacted since. It reads the fact topic twice: for the keys with null records, then for their remaining
 values.
 """
 
@@ -44,7 +44,7 @@ from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.errors import Corrupt, Malformed, MnemologError
-from mnemolog.domain.values.ids import made_by
+from mnemolog.domain.values.ids import is_made_by
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
 from mnemolog.domain.values.schema import Part, nonempty
 from mnemolog.domain.values.streams import fact_key, kind_of, own_id
@@ -182,7 +182,7 @@ def receipt(scan: Scan, created: str, left: Mapping[str, int], unseen: Sequence[
 _PAGE = 1_000
 
 
-async def commands_left(log: Facts, partition: int, scan: Scan) -> int:
+async def count_kept_commands(log: Facts, partition: int, scan: Scan) -> int:
     """Return how many kept commands from before the erasure still contain erased data, repeats included."""
     things = {own_id(scan.stream)}
     if kind_of(scan.stream) == "group":
@@ -216,20 +216,20 @@ def _classify_command(record: CommandRecord, things: set[str], scan: Scan) -> tu
         return False, False
     match said.command:
         case Learn(target=piece, parts=sentences):
-            learned = any(made_by(thing, said.secret, nth) for thing in things for nth in range(len(sentences)))
+            learned = any(is_made_by(thing, said.secret, nth) for thing in things for nth in range(len(sentences)))
             return bool(sentences), learned or not things.isdisjoint(piece.messages)
         case Undo(parts=steps):
             about = any(isinstance(step, SetText) and step.memory in things for step in steps)
             return about, about
         case _:
             pass
-    made = any(made_by(thing, said.secret) for thing in things)
+    made = any(is_made_by(thing, said.secret) for thing in things)
     named = made or not things.isdisjoint(dict(said.command.target).values())
     says = bool(said.command.parts) and not isinstance(said.command, ClosePerson)  # it has only ids
-    return says, named and any(_may_mean(part, scan) for part in said.command.parts)
+    return says, named and any(_may_concern(part, scan) for part in said.command.parts)
 
 
-def _may_mean(part: Part, scan: Scan) -> bool:
+def _may_concern(part: Part, scan: Scan) -> bool:
     """Return whether a part of a command may concern what the receipt covers."""
     if isinstance(part, EventChange):
         return scan.means(entry(part.sequence_id))
@@ -243,17 +243,17 @@ class NotCleaned(NamedTuple):
     since: int | None
 
 
-async def not_cleaned(log: Facts, partition: int, told: OnProgress = ignore_progress) -> NotCleaned:
+async def find_uncleaned(log: Facts, partition: int, on_progress: OnProgress = ignore_progress) -> NotCleaned:
     """Count the erased values still in one partition, up to its current end."""
     end = await log.end(partition)
     gone: set[str] = set()
-    async for page in pages(log, partition, below=end, told=told):
+    async for page in pages(log, partition, below=end, on_progress=on_progress):
         gone.update(record.key for record in page if record.value is None)
     left: set[str] = set()
     erased: dict[str, int] = {}
     if not gone:
         return NotCleaned(0, None)
-    async for page in pages(log, partition, below=end, told=told):
+    async for page in pages(log, partition, below=end, on_progress=on_progress):
         for record in page:
             if record.value is not None and record.key in gone:
                 left.add(record.key)

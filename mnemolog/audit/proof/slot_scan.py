@@ -74,7 +74,7 @@ async def scan_slots(log: Facts, partitions: Iterable[int], found: Footprint) ->
                     values.append((partition, record.key, headers["stream"], headers["ce_subject"]))
                     found.standing.add(headers["command"])
     begun = found.time + _SKEW
-    ranged = {fact.stream for fact, _ in erasures if fact.time <= begun and _takes_stream(fact)}
+    ranged = {fact.stream for fact, _ in erasures if fact.time <= begun and _erases_whole_stream(fact)}
 
     def covers(stream: str, subject: str) -> bool:
         if kind_of(stream) == "owner":
@@ -90,5 +90,5 @@ async def scan_slots(log: Facts, partitions: Iterable[int], found: Footprint) ->
     found.offset = max([found.offset, *(fact.offset for fact, _ in taken)])
 
 
-def _takes_stream(fact: Fact) -> bool:
+def _erases_whole_stream(fact: Fact) -> bool:
     return kind_of(fact.stream) != "group" and fact.subject == own_id(fact.stream)

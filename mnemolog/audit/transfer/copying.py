@@ -10,7 +10,7 @@ Moving a log (`move`):
    again, it continues where it stopped.
 4. At the end, the heads of all slots are computed from the new partitions and compared with the old ones.
 
-Importing (`bring_in`), into either runtime and any number of partitions:
+Importing (`import_facts`), into either runtime and any number of partitions:
 
 1. Facts are written as they were, so links, chains and heads are equal. The command topic begins a new epoch at offset
    0, which the control record after the last fact says. Until that record exists, no sequencer starts on the partition.
@@ -28,7 +28,7 @@ from pathlib import Path
 
 from mnemolog.audit.log_reader import Differences, pages
 from mnemolog.audit.transfer.export import merge_partitions, open_export, read, read_with_order
-from mnemolog.audit.verification.chain_walk import Stand, Walk, stand_of
+from mnemolog.audit.verification.chain_walk import ChainCheck, LogExtent, verify_extent
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Corrupt, Malformed, MnemologError, Unavailable
@@ -47,7 +47,7 @@ class PartitionedLog:
     partitions: int
 
 
-async def move(old: PartitionedLog, new: PartitionedLog, told: OnProgress = ignore_progress) -> int:
+async def move(old: PartitionedLog, new: PartitionedLog, on_progress: OnProgress = ignore_progress) -> int:
     """Copy all facts of `old` into `new`; return how many there are.
 
     Raises Corrupt if either log is inconsistent, Unavailable if the old topics are still in use or the new ones are not
@@ -55,14 +55,14 @@ async def move(old: PartitionedLog, new: PartitionedLog, told: OnProgress = igno
     """
     for partition in range(old.partitions):
         await old.log.take(partition)  # fences the sequencer that still has it
-    stand = await stand_of(old.log, old.partitions, told)
+    stand = await verify_extent(old.log, old.partitions, on_progress)
     stand = replace(stand, ends=[await old.log.end(partition) for partition in range(old.partitions)])
-    await _quiet(old, stand)
+    await _require_quiet_log(old, stand)
     begun = Position(stand.epoch + 1, 0)
     for partition in range(new.partitions):
-        await _fill(old, new, partition, stand, begun, told)
-    await _quiet(old, stand)
-    arrived = await stand_of(new.log, new.partitions, told)
+        await _fill(old, new, partition, stand, begun, on_progress)
+    await _require_quiet_log(old, stand)
+    arrived = await verify_extent(new.log, new.partitions, on_progress)
     if arrived.heads != stand.heads:
         different = sorted(
             slot
@@ -74,7 +74,7 @@ async def move(old: PartitionedLog, new: PartitionedLog, told: OnProgress = igno
     return stand.facts
 
 
-async def _quiet(old: PartitionedLog, stand: Stand) -> None:
+async def _require_quiet_log(old: PartitionedLog, stand: LogExtent) -> None:
     """Raise Unavailable if the old log has undecided commands, or facts that came after `stand`."""
     for partition, (end, position) in enumerate(zip(stand.ends, stand.positions, strict=True)):
         if await old.log.commands(partition, position.offset, 1):
@@ -89,7 +89,7 @@ async def _quiet(old: PartitionedLog, stand: Stand) -> None:
 
 
 async def _fill(
-    old: PartitionedLog, new: PartitionedLog, partition: int, stand: Stand, begun: Position, told: OnProgress
+    old: PartitionedLog, new: PartitionedLog, partition: int, stand: LogExtent, begun: Position, on_progress: OnProgress
 ) -> None:
     """Write the facts of a new partition, from where an earlier attempt stopped."""
     count, complete = await _read_progress(old, new, partition, stand, begun)
@@ -109,14 +109,14 @@ async def _fill(
             await new.log.commit(partition, Transaction(begun, "", control=False, facts=tuple(batch)))
             written += len(batch)
             batch, size = [], 0
-            told(f"moving into partition {partition}", written, 0)
+            on_progress(f"moving into partition {partition}", written, 0)
     if batch:
         await new.log.commit(partition, Transaction(begun, "", control=False, facts=tuple(batch)))
     await new.log.commit(partition, Transaction(begun, "", control=True))
 
 
 async def _select_facts(
-    old: PartitionedLog, partitions: int, partition: int, stand: Stand
+    old: PartitionedLog, partitions: int, partition: int, stand: LogExtent
 ) -> AsyncIterator[FactRecord]:
     """Yield the facts that belong into a partition of the new log."""
     step = min(old.partitions, partitions)
@@ -129,7 +129,7 @@ async def _select_facts(
 
 
 async def _read_progress(
-    old: PartitionedLog, new: PartitionedLog, partition: int, stand: Stand, begun: Position
+    old: PartitionedLog, new: PartitionedLog, partition: int, stand: LogExtent, begun: Position
 ) -> tuple[int, bool]:
     """Return how many facts an earlier attempt has copied, and whether the partition is complete.
 
@@ -162,7 +162,7 @@ class NotEmpty(MnemologError):
     """The instance already holds data that is not part of this import."""
 
 
-async def bring_in(log: Log, partitions: int, folder: Path, told: OnProgress = ignore_progress) -> int:
+async def import_facts(log: Log, partitions: int, folder: Path, on_progress: OnProgress = ignore_progress) -> int:
     """Import an export; return how many facts it has.
 
     Raises Malformed if it is not a complete export, Corrupt if its facts are inconsistent, NotEmpty if the instance
@@ -179,7 +179,7 @@ async def bring_in(log: Log, partitions: int, folder: Path, told: OnProgress = i
     _check(folder, partitions, {int(slot): (one["facts"], one["root"]) for slot, one in manifest.heads.items()})
     begun = Position(manifest.epoch + 1, 0)
     for partition in range(partitions):
-        done = await _imported_already(
+        done = await _count_imported(
             log, partition, (r for r in read(folder) if _is_in_partition(r, partition, partitions)), begun
         )
         if done is None:
@@ -190,14 +190,14 @@ async def bring_in(log: Log, partitions: int, folder: Path, told: OnProgress = i
         for batch in _batches(mine):
             await log.commit(partition, Transaction(begun, "", control=False, facts=tuple(batch)))
             written += len(batch)
-            told(f"import partition {partition}", written, 0)
+            on_progress(f"import partition {partition}", written, 0)
         await log.commit(partition, Transaction(begun, "", control=True))
     return manifest.facts
 
 
 def _check(folder: Path, partitions: int, heads: dict[int, tuple[int, str]]) -> None:
     found = Differences()
-    walks = [Walk(partition, partitions, found) for partition in range(partitions)]
+    walks = [ChainCheck(partition, partitions, found) for partition in range(partitions)]
     for record in read(folder):
         try:
             walk = walks[partition_of(int(record.headers["slot"]), partitions)]
@@ -215,7 +215,7 @@ def _check(folder: Path, partitions: int, heads: dict[int, tuple[int, str]]) -> 
         raise Corrupt(message)
 
 
-async def _imported_already(log: Log, partition: int, wanted: Iterator[FactRecord], begun: Position) -> int | None:
+async def _count_imported(log: Log, partition: int, wanted: Iterator[FactRecord], begun: Position) -> int | None:
     """Return how many of the facts are already there, or None if the import of this partition is complete.
 
     Raises NotEmpty if anything else is there.

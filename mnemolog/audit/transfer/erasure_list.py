@@ -71,7 +71,7 @@ class Line:
 
 
 @dataclass(slots=True)
-class _Left:
+class _OpenErasures:
     """What the first pass over a partition leaves open: hidden things, and owners whose erasure is under way."""
 
     hidden: set[tuple[str, str]] = field(default_factory=set)
@@ -79,7 +79,7 @@ class _Left:
     live: dict[tuple[str, str, str], str] = field(default_factory=dict)
 
 
-async def lines(log: Facts, partitions: int, told: OnProgress = ignore_progress) -> AsyncIterator[Line]:
+async def lines(log: Facts, partitions: int, on_progress: OnProgress = ignore_progress) -> AsyncIterator[Line]:
     """Yield what a log has erased, hidden and revoked.
 
     For each partition:
@@ -89,17 +89,17 @@ async def lines(log: Facts, partitions: int, told: OnProgress = ignore_progress)
     3. Read on from where the first pass ended: facts erased since may have been missing in both passes.
     """
     for partition in range(partitions):
-        left, end = _Left(), await log.end(partition)
-        async for line in _read_lines(pages(log, partition, 0, end, told), left):
+        left, end = _OpenErasures(), await log.end(partition)
+        async for line in _read_lines(pages(log, partition, 0, end, on_progress), left):
             yield line
         if left.hidden or left.owners:
-            async for line in _second(log, partition, left, told):
+            async for line in _read_second_pass(log, partition, left, on_progress):
                 yield line
-        async for line in _read_lines(pages(log, partition, end, told=told), left):
+        async for line in _read_lines(pages(log, partition, end, on_progress=on_progress), left):
             yield line
 
 
-async def _read_lines(read: AsyncIterator[Sequence[FactRecord]], left: _Left) -> AsyncIterator[Line]:
+async def _read_lines(read: AsyncIterator[Sequence[FactRecord]], left: _OpenErasures) -> AsyncIterator[Line]:
     async for page in read:
         for record in page:
             if record.value is not None and record.key != CONTROL_KEY:
@@ -107,7 +107,7 @@ async def _read_lines(read: AsyncIterator[Sequence[FactRecord]], left: _Left) ->
                     yield line
 
 
-def _first(record: FactRecord, left: _Left) -> Iterator[Line]:
+def _first(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
     kind, stream, subject = record.headers["ce_type"], record.headers["stream"], record.headers["ce_subject"]
     if kind in _HIDES:
         left.hidden.add((stream, subject))
@@ -121,7 +121,9 @@ def _first(record: FactRecord, left: _Left) -> Iterator[Line]:
         yield from _access(record, left)
 
 
-def _list_erased(kind: str, stream: str, subject: str, took: list[dict[str, Any]], left: _Left) -> Iterator[Line]:
+def _list_erased(
+    kind: str, stream: str, subject: str, took: list[dict[str, Any]], left: _OpenErasures
+) -> Iterator[Line]:
     if kind == MessageErased.TYPE:  # it erases messages of a group, each listed by itself
         for gone in took:
             yield Line("erased", stream, gone["subject"], (gone["link"],))
@@ -133,7 +135,7 @@ def _list_erased(kind: str, stream: str, subject: str, took: list[dict[str, Any]
     yield Line("erased", stream, subject, tuple(gone["link"] for gone in took))
 
 
-def _access(record: FactRecord, left: _Left) -> Iterator[Line]:
+def _access(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
     fact = decode_fact(record)
     match fact.payload:
         case ClientCreated(client=client):
@@ -157,8 +159,10 @@ def _list_revoked(stream: str, link: str | None) -> Iterator[Line]:
         yield Line("revoked", stream, own_id(stream), (link,))
 
 
-async def _second(log: Facts, partition: int, left: _Left, told: OnProgress) -> AsyncIterator[Line]:
-    async for page in pages(log, partition, told=told):
+async def _read_second_pass(
+    log: Facts, partition: int, left: _OpenErasures, on_progress: OnProgress
+) -> AsyncIterator[Line]:
+    async for page in pages(log, partition, on_progress=on_progress):
         for record in page:
             if record.value is None or record.key == CONTROL_KEY:
                 continue
@@ -170,7 +174,7 @@ async def _second(log: Facts, partition: int, left: _Left, told: OnProgress) -> 
                 yield Line("erased", stream, subject, (link_of(record).hex(),))
 
 
-def _is_withheld(record: FactRecord, left: _Left) -> bool:
+def _is_withheld(record: FactRecord, left: _OpenErasures) -> bool:
     """Return whether an owner's erasure that is under way hides this memory or message."""
     fact = decode_fact(record, linked=False)
     whose = getattr(fact.payload, "agent", None), getattr(fact.payload, "invoker", None)
@@ -183,13 +187,15 @@ def _is_withheld(record: FactRecord, left: _Left) -> bool:
 # ---- the file --------------------------------------------------------------------------------------------------------
 
 
-async def write(log: Facts, partitions: int, path: Path, created: str, told: OnProgress = ignore_progress) -> int:
+async def write(
+    log: Facts, partitions: int, path: Path, created: str, on_progress: OnProgress = ignore_progress
+) -> int:
     """Write the list of a log's erasures; return its number of lines. An existing file is replaced at the end."""
     fresh = path.with_name(f"{path.name}.part")
     count = 0
     with fresh.open("wb") as file:
         file.write(canonical_json.dumps({"format": FORMAT, "created": created}) + b"\n")
-        async for line in lines(log, partitions, told):
+        async for line in lines(log, partitions, on_progress):
             file.write(line.text() + b"\n")
             count += 1
         file.write(canonical_json.dumps({"lines": count}) + b"\n")
@@ -265,13 +271,13 @@ class ReturnedData:
 
 
 async def find_returned(
-    log: Facts, partitions: int, erasures: Erasures, told: OnProgress = ignore_progress
+    log: Facts, partitions: int, erasures: Erasures, on_progress: OnProgress = ignore_progress
 ) -> ReturnedData:
     """Search a log for everything on a list, except what already has a null record."""
     found = ReturnedData()
     for partition in range(partitions):
         one = _Partition(erasures)
-        async for page in pages(log, partition, told=told):
+        async for page in pages(log, partition, on_progress=on_progress):
             for record in page:
                 one.take(record)
         one.add_to(found)

@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from mnemolog.audit.log_reader import Facts, pages, retry_if_disturbed
-from mnemolog.audit.past.being_erased import HidingReader, StillShown
+from mnemolog.audit.past.being_erased import HidingReader, VisibilityFilter
 from mnemolog.audit.past.state_at import Moment
-from mnemolog.audit.verification.chain_walk import Stand, stand_of
+from mnemolog.audit.verification.chain_walk import LogExtent, verify_extent
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.text_files import text_of
@@ -91,7 +91,7 @@ async def export(
     folder: Path,
     manifest: ExportManifest,
     wanted: Chosen = lambda _: True,
-    told: OnProgress = ignore_progress,
+    on_progress: OnProgress = ignore_progress,
 ) -> ExportManifest:
     """Write an export into an empty folder, and return its completed manifest.
 
@@ -104,11 +104,11 @@ async def export(
 
     async def attempt() -> ExportManifest | None:
         hiding = HidingReader(log)
-        stand = await stand_of(hiding, partitions, told)
+        stand = await verify_extent(hiding, partitions, on_progress)
         chosen = wanted
         if not manifest.whole:
             await hiding.caught_up(range(partitions))
-            shown = StillShown(hiding)
+            shown = VisibilityFilter(hiding)
             chosen = lambda record: shown(record) and wanted(record)  # noqa: E731 -- `shown` is asked about each record
         return manifest if await _write_facts(log, stand, folder / FACTS, manifest, chosen) else None
 
@@ -117,7 +117,7 @@ async def export(
     return manifest
 
 
-async def _write_facts(log: Facts, stand: Stand, file: Path, manifest: ExportManifest, wanted: Chosen) -> bool:
+async def _write_facts(log: Facts, stand: LogExtent, file: Path, manifest: ExportManifest, wanted: Chosen) -> bool:
     """Write the wanted facts and fill in the manifest; return False if facts were erased since `stand` was computed."""
     there, digest, types = 0, hashlib.sha256(), Counter[str]()
     with file.open("wb") as lines:

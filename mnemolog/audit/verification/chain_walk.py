@@ -64,7 +64,7 @@ class _Slot:
     holes: list[tuple[int, int]] = field(default_factory=list)
 
 
-class Walk:
+class ChainCheck:
     """The check of one partition.
 
     `heads` are, for each slot, the numbers of facts for which `root` will be asked.
@@ -265,15 +265,15 @@ class Walk:
         self._catch_up(name, stream)
 
 
-async def walk_on(log: Facts, walk: Walk, told: OnProgress = ignore_progress) -> None:
+async def continue_check(log: Facts, walk: ChainCheck, on_progress: OnProgress = ignore_progress) -> None:
     """Check a partition from where `walk` is to the end of the log, then report what is missing."""
-    async for page in read_until_explained(log, walk.partition, walk.find_gaps, walk.end, told):
+    async for page in read_until_explained(log, walk.partition, walk.find_gaps, walk.end, on_progress):
         walk.take(page)
     walk.finish()
 
 
 @dataclass(frozen=True, slots=True)
-class Stand:
+class LogExtent:
     """How far a log has come: end and position of each partition, heads of the slots, keys of erased facts."""
 
     ends: Sequence[int]
@@ -292,13 +292,13 @@ class Stand:
         return max(position.epoch for position in self.positions)
 
 
-async def stand_of(log: Facts, partitions: int, told: OnProgress = ignore_progress) -> Stand:
+async def verify_extent(log: Facts, partitions: int, on_progress: OnProgress = ignore_progress) -> LogExtent:
     """Check every partition of a log, and return how far it has come. Raises Corrupt if the log is inconsistent."""
     found, heads, erased = Differences(), dict[int, tuple[int, bytes]](), set[str]()
     ends, positions = list[int](), list[Position]()
     for partition in range(partitions):
-        walk = Walk(partition, partitions, found)
-        await walk_on(log, walk, told)
+        walk = ChainCheck(partition, partitions, found)
+        await continue_check(log, walk, on_progress)
         ends.append(walk.end)
         positions.append(walk.position)
         heads |= walk.heads()
@@ -306,7 +306,7 @@ async def stand_of(log: Facts, partitions: int, told: OnProgress = ignore_progre
     if found.count:
         message = f"the log is inconsistent: {found.said[0]} (mnemolog audit verify lists everything)"
         raise Corrupt(message)
-    return Stand(ends, positions, heads, erased)
+    return LogExtent(ends, positions, heads, erased)
 
 
 def _gaps(first: int, there: list[int]) -> Iterator[tuple[int, int]]:

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from mnemolog.audit.log_reader import Differences, Facts, pages, retry_if_disturbed
-from mnemolog.audit.verification.chain_walk import Walk, walk_on
-from mnemolog.audit.verification.rederivation import ChainSummary, DerivationCounts, Derive, FoldedState, Share
+from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
+from mnemolog.audit.verification.rederivation import ChainSummary, Derivation, DerivationCounts, FoldedState, SlotShare
 from mnemolog.audit.verification.stores import FoldedViews, Project, compare, fold_to
 from mnemolog.domain.ports.audit import OnProgress, StoredViews, ignore_progress
 from mnemolog.domain.values.errors import Malformed
@@ -69,7 +69,7 @@ class Check:
     rules: Sequence[Rules]
     views: StoredViews | None = None
     heads: Sequence[SlotHead] = ()
-    told: OnProgress = ignore_progress
+    on_progress: OnProgress = ignore_progress
     apart: ParallelVerifier | None = None
 
 
@@ -83,8 +83,8 @@ async def walk_chains(log: Facts, partition: int, check: Check) -> tuple[Partiti
     wanted: dict[int, list[int]] = {}
     for head in mine:
         wanted.setdefault(head.slot, []).append(head.facts)
-    walk = Walk(partition, check.partitions, result.found, wanted)
-    await walk_on(log, walk, check.told)
+    walk = ChainCheck(partition, check.partitions, result.found, wanted)
+    await continue_check(log, walk, check.on_progress)
     now: Mapping[int, tuple[int, bytes]] = walk.heads()
     for head in mine:
         size, _ = now.get(head.slot, (0, b""))
@@ -130,32 +130,32 @@ async def _verify_once(log: Facts, partition: int, check: Check) -> tuple[Partit
     folded = FoldedViews(check.project)
     if result.found.count:
         return result, folded, False
-    end = await _folds_to(partition, check, to.end)
+    end = await _find_fold_end(partition, check, to.end)
 
     def fold_fact(fact: Fact) -> None:
         if fact.offset < end:
             folded.take(fact)
 
-    _count(result, *await rederive_facts(log, Share(partition, check.partitions), check, to, fold_fact))
+    _count(result, *await rederive_facts(log, SlotShare(partition, check.partitions), check, to, fold_fact))
     folded.offset = end
     if check.views is not None:
         result.rows = await compare(log, check.views, folded, partition, result.found)
     return result, folded, True
 
 
-async def _folds_to(partition: int, check: Check, end: int) -> int:
+async def _find_fold_end(partition: int, check: Check, end: int) -> int:
     """Return the offset up to which the views are folded: that of the stored views, but at most `end`."""
     at = None if check.views is None else await check.views.checkpoint(partition)
     return end if at is None else min(at.offset, end)
 
 
 async def rederive_facts(
-    log: Facts, share: Share, check: Check, to: ChainSummary, seen: Callable[[Fact], None] | None = None
+    log: Facts, share: SlotShare, check: Check, to: ChainSummary, seen: Callable[[Fact], None] | None = None
 ) -> tuple[DerivationCounts, Differences]:
     """Decide the commands of a share again; return the counts and the differences."""
     found = Differences()
-    derive = Derive(share, check.state(), check.rules, found, seen)
-    await derive.run(log, to, told=check.told)
+    derive = Derivation(share, check.state(), check.rules, found, seen)
+    await derive.run(log, to, on_progress=check.on_progress)
     return derive.done, found
 
 
@@ -197,7 +197,7 @@ async def _compare_views(
 ) -> int | None:
     """Fold the views and compare them; return the number of rows compared, None if there are no views to compare."""
     try:
-        await fold_to(log, folded, partition, await _folds_to(partition, check, await log.end(partition)))
+        await fold_to(log, folded, partition, await _find_fold_end(partition, check, await log.end(partition)))
         return None if check.views is None else await compare(log, check.views, folded, partition, found)
     except Malformed as error:  # re-derivation reports the same fact, too
         found.wrong(str(error))

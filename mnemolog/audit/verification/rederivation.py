@@ -71,7 +71,7 @@ class ChainSummary:
     """What the check of a partition's chains tells the re-derivation, if it found nothing wrong.
 
     Facts end before offset `end`. Commands before `position` are decided, and `last` is the id of the last of them.
-    `sizes` are the number of facts of each slot, `holes` the erased ones (see `Walk.holes`).
+    `sizes` are the number of facts of each slot, `holes` the erased ones (see `ChainCheck.holes`).
     """
 
     end: int
@@ -82,7 +82,7 @@ class ChainSummary:
 
 
 @dataclass(frozen=True, slots=True)
-class Share:
+class SlotShare:
     """The slots of a partition that are derived together: all, or those that `whose` assigns to `number`."""
 
     partition: int
@@ -99,7 +99,7 @@ class Share:
         return self.whose is None or self.whose.get(slot, 0) == self.number
 
 
-def shares(partition: int, partitions: int, walked: ChainSummary, count: int) -> list[Share]:
+def shares(partition: int, partitions: int, walked: ChainSummary, count: int) -> list[SlotShare]:
     """Divide a partition's slots into `count` shares with about equal numbers of facts."""
     whose: dict[str, int] = {}
     loads = [0] * count
@@ -107,15 +107,15 @@ def shares(partition: int, partitions: int, walked: ChainSummary, count: int) ->
         least = loads.index(min(loads))
         whose[str(slot)] = least
         loads[least] += size
-    return [Share(partition, partitions, number, whose) for number in range(count)]
+    return [SlotShare(partition, partitions, number, whose) for number in range(count)]
 
 
 @dataclass(slots=True)
-class _Ahead:
+class _FactPager:
     """Reads the facts of a share up to a given source, page by page."""
 
     pages: AsyncIterator[Sequence[FactRecord]]
-    share: Share
+    share: SlotShare
     page: list[FactRecord] = field(default_factory=list)
     sources: list[Position] = field(default_factory=list)
     at: int = 0
@@ -146,12 +146,12 @@ class _Ahead:
             self.at = 0
 
 
-class Derive:
+class Derivation:
     """Derives a share of a partition again. `rules` are all rules that may have been in force."""
 
     def __init__(
         self,
-        share: Share,
+        share: SlotShare,
         state: FoldedState,
         rules: Sequence[Rules],
         found: Differences,
@@ -170,11 +170,11 @@ class Derive:
         self._awaited: dict[tuple[str, int], bytes] = {}
         self.done = DerivationCounts()
 
-    async def run(self, log: Facts, walked: ChainSummary, told: OnProgress = ignore_progress) -> None:
+    async def run(self, log: Facts, walked: ChainSummary, on_progress: OnProgress = ignore_progress) -> None:
         """Fold the facts whose commands are no longer kept, then derive the others."""
         share, decided = self._share, walked.position
         self._holes = walked.holes
-        facts = _Ahead(pages(log, share.partition, 0, walked.end), share)
+        facts = _FactPager(pages(log, share.partition, 0, walked.end), share)
         first, following = await log.bounds(share.partition)
         if decided.offset > following and share.number == 0:
             self._found.wrong(
@@ -191,7 +191,7 @@ class Derive:
                 await self._derive_command(command, Position(decided.epoch, command.offset), facts, oldest)
             self._ends(commands, walked)
             at = commands[-1].offset + 1 if commands else decided.offset
-            told(f"derive {share}", min(at, decided.offset) - first, decided.offset - first)
+            on_progress(f"derive {share}", min(at, decided.offset) - first, decided.offset - first)
         self._fold_unexplained(await facts.below(None), oldest)
         for stream, version in self._awaited:
             self._found.wrong(f"{stream}@{version} follows from its command, but is missing and was not erased")
@@ -212,7 +212,9 @@ class Derive:
                 self._found.wrong(f"fact {record.key} names a command that is missing")
             self._fold(record)
 
-    async def _derive_command(self, command: CommandRecord, source: Position, facts: _Ahead, oldest: Position) -> None:
+    async def _derive_command(
+        self, command: CommandRecord, source: Position, facts: _FactPager, oldest: Position
+    ) -> None:
         records = await facts.below(Position(source.epoch, source.offset + 1))
         if records and _source(records[0]) < source:
             of = next((n for n, record in enumerate(records) if _source(record) >= source), len(records))

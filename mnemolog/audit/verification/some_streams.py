@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mnemolog.audit.log_reader import Differences
-from mnemolog.audit.verification.chain_walk import Walk
+from mnemolog.audit.verification.chain_walk import ChainCheck
 from mnemolog.audit.verification.stores import FoldedViews, Project, row_differences
 from mnemolog.domain.ports.audit import StoredViews
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.records import FactRecord
 
 
-class SomeStreams:
+class StreamSubset:
     """Streams whose facts come in the order of the log, from the first that each still has."""
 
     def __init__(self, project: Project, partition: int = 0, partitions: int = 1) -> None:
@@ -26,7 +26,7 @@ class SomeStreams:
         self.of_views: dict[str, str] = {}
         """What differs in a row, by its key."""
         self._partition = partition
-        self._walk = Walk(partition, partitions, self.of_log)
+        self._walk = ChainCheck(partition, partitions, self.of_log)
         self._folded = FoldedViews(project, dict)
 
     @property

@@ -6,9 +6,9 @@ import argparse
 import sys
 from pathlib import Path
 
-from mnemolog.audit.log_reader import About, collect_records
+from mnemolog.audit.log_reader import AuditSubject, collect_records
 from mnemolog.audit.past.history import select_owned_facts
-from mnemolog.audit.transfer.copying import bring_in
+from mnemolog.audit.transfer.copying import import_facts
 from mnemolog.audit.transfer.export import Chosen, ExportManifest, export, since, until
 from mnemolog.cli.terminal.moments import moment
 from mnemolog.cli.terminal.tenant import find_only_tenant
@@ -18,7 +18,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.deployment import AuditLog, deployment, open_audit_log
 from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
 _CHOICES = ("stream", "tenant", "agent", "invoker", "since", "until")
@@ -31,11 +31,11 @@ async def write(settings: Settings, options: argparse.Namespace) -> int:
         options.tenant = find_only_tenant(settings)
     chosen = {name: value for name in _CHOICES if (value := getattr(options, name)) is not None}
     folder = _empty(options.folder)
-    with Bar() as bar:
+    with ProgressBar() as bar:
         async with open_audit_log(settings) as here:
             wanted = await _resolve_selection(here, chosen)
             manifest = ExportManifest(to_text(now()), chosen)
-            await export(here.log, here.partitions, folder, manifest, wanted, bar.tell)
+            await export(here.log, here.partitions, folder, manifest, wanted, bar.update)
     scope = UsageScope(options.agent, options.invoker, options.stream)
     await record_reads(settings, {options.tenant: manifest.facts} if options.tenant else None, scope)
     part = "" if manifest.whole else ", a part of the log"
@@ -44,13 +44,13 @@ async def write(settings: Settings, options: argparse.Namespace) -> int:
 
 
 async def _resolve_selection(here: AuditLog, chosen: dict[str, str]) -> Chosen:
-    about = About(stream=chosen.get("stream"), tenant=chosen.get("tenant"))
+    about = AuditSubject(stream=chosen.get("stream"), tenant=chosen.get("tenant"))
     wanted: Chosen = about.wants
     if "agent" in chosen or "invoker" in chosen:
         if not {"tenant", "agent", "invoker"} <= chosen.keys() or "stream" in chosen:
             message = "an owner is a --tenant, an --agent and an --invoker, without --stream"
             raise BadConfiguration(message)
-        about = About(owner=(chosen["tenant"], chosen["agent"], chosen["invoker"]))
+        about = AuditSubject(owner=(chosen["tenant"], chosen["agent"], chosen["invoker"]))
         records = await collect_records(here.log, about.partitions(here.partitions), about.wants)
         mine = {record.key for record in select_owned_facts(records, chosen["agent"], chosen["invoker"])[0]}
         wanted = lambda record: record.key in mine  # noqa: E731 -- like `about.wants`
@@ -75,8 +75,8 @@ def _empty(folder: Path) -> Path:
 async def take_in(settings: Settings, options: argparse.Namespace) -> int:
     """Import an export into the instance of these settings, which must be empty."""
     where = deployment(settings)
-    with Bar() as bar:
+    with ProgressBar() as bar:
         async with where.import_log() as log:
-            facts = await bring_in(log, where.partitions, options.folder, bar.tell)
+            facts = await import_facts(log, where.partitions, options.folder, bar.update)
     sys.stdout.write(f"{facts:,} facts imported; the server makes views and vectors from them at its next start\n")
     return 0

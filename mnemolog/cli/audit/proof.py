@@ -24,7 +24,7 @@ from typing import Any
 from mnemolog.audit import verifier
 from mnemolog.audit.log_reader import Differences, Facts
 from mnemolog.audit.proof.signed_heads import HeadKey, claims, new_head
-from mnemolog.audit.verification.chain_walk import Walk, walk_on
+from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
 from mnemolog.domain.values.errors import Corrupt, MnemologError, Unavailable
 from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.deployment import deployment, open_audit_log
@@ -111,7 +111,7 @@ class HeadSigner:
         sizes: dict[int, list[int]] = {}
         for claim in self._wanted:
             sizes.setdefault(claim.slot, []).append(claim.facts)
-        self._walks = [Walk(partition, partitions, self._found, sizes) for partition in range(partitions)]
+        self._walks = [ChainCheck(partition, partitions, self._found, sizes) for partition in range(partitions)]
 
     async def sign(self, log: Facts, old: HeadKey | None = None) -> Mapping[str, Any]:
         """Read the new facts, sign a head and store it.
@@ -119,7 +119,7 @@ class HeadSigner:
         Raises Corrupt if the log is inconsistent, or not as last signed.
         """
         for walk in self._walks:
-            await walk_on(log, walk)
+            await continue_check(log, walk)
         for claim in self._wanted:
             if self._walks[claim.slot % len(self._walks)].root(claim.slot, claim.facts) != claim.root:
                 self._found.wrong(f"slot {claim.slot}: its facts do not match {claim.name}")

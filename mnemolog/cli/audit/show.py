@@ -17,12 +17,19 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from mnemolog.audit.log_reader import About, collect_records
+from mnemolog.audit.log_reader import AuditSubject, collect_records
 from mnemolog.audit.past.being_erased import HidingReader
 from mnemolog.audit.past.history import HistoryEntry, history, lines, select_owned_facts
 from mnemolog.audit.past.state_at import LostEntry, Moment, PastRow, PastState, replay_state
 from mnemolog.cli.terminal.moments import instant, moment
-from mnemolog.cli.terminal.options import Subcommands, add_common_options, add_subcommand, as_json, runtime, verbs
+from mnemolog.cli.terminal.options import (
+    Subcommands,
+    add_common_options,
+    add_json_option,
+    add_runtime_option,
+    add_subcommand,
+    add_verbs,
+)
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.aggregates.session import SessionCreated
@@ -37,7 +44,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.projections.projector import project
 from mnemolog.runtime.deployment import AuditLog, deployment, open_audit_log
 from mnemolog.runtime.operator_reads import record_reads
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.sqlite import SqliteLog
 
@@ -47,13 +54,13 @@ async def replay(settings: Settings, options: argparse.Namespace) -> int:
     if options.stream is None and options.tenant is None:
         options.tenant = find_only_tenant(settings)
     about, moment = _parse_question(options)
-    with Bar() as bar:
+    with ProgressBar() as bar:
         async with open_audit_log(settings) as here:
-            then = await replay_state(here.log, here.partitions, about, moment, project, bar.tell)
+            then = await replay_state(here.log, here.partitions, about, moment, project, bar.update)
     whose = options.tenant or tenant_of(options.stream or "")
     await record_reads(settings, {whose: len(then.rows)} if whose and then.rows else {}, _scope(options))
     if options.json:
-        for plain in [*(row.plain() for row in then.rows), *(lost.plain() for lost in then.lost)]:
+        for plain in [*(row.to_json() for row in then.rows), *(lost.to_json() for lost in then.lost)]:
             sys.stdout.write(escape_controls(json.dumps(plain, ensure_ascii=False)) + "\n")
     else:
         sys.stdout.write(_format_state(then))
@@ -64,16 +71,16 @@ def _scope(options: argparse.Namespace) -> UsageScope:
     return UsageScope(options.agent, options.invoker, options.stream)
 
 
-def _parse_question(options: argparse.Namespace) -> tuple[About, Moment]:
+def _parse_question(options: argparse.Namespace) -> tuple[AuditSubject, Moment]:
     then = moment("--as-of", options.as_of, until=True)
     owner = (options.tenant, options.agent, options.invoker)
     if options.stream is not None and owner == (None, None, None):
-        return About(stream=options.stream), then
+        return AuditSubject(stream=options.stream), then
     tenant, agent, invoker = owner
     if options.stream is None and tenant is not None and agent is None and invoker is None:
-        return About(tenant=tenant), then
+        return AuditSubject(tenant=tenant), then
     if options.stream is None and tenant is not None and agent is not None and invoker is not None:
-        return About(owner=(tenant, agent, invoker)), then
+        return AuditSubject(owner=(tenant, agent, invoker)), then
     message = "name a stream or an id, or --tenant, or an owner: --tenant with --agent and --invoker"
     raise BadConfiguration(message)
 
@@ -84,7 +91,7 @@ def _format_state(then: PastState) -> str:
 
 
 def _row(row: PastRow) -> str:
-    plain = row.plain()
+    plain = row.to_json()
     kind, identifier = plain.pop("kind"), plain.pop("id", row.key.rpartition("/")[2])
     return f"{kind:<8} {identifier}  {canonical_json.text({k: v for k, v in plain.items() if v is not None})}"
 
@@ -109,7 +116,7 @@ async def show(settings: Settings, options: argparse.Namespace) -> int:
         entries, unknown = await _entries(here, about)
     await record_reads(settings, Counter(tenant_of(entry.stream) for entry in entries), _scope(options))
     for entry in entries:
-        said = [json.dumps(entry.plain(), ensure_ascii=False)] if options.json else lines(entry)
+        said = [json.dumps(entry.to_json(), ensure_ascii=False)] if options.json else lines(entry)
         sys.stdout.writelines(f"{escape_controls(line)}\n" for line in said)
     if unknown:
         plural = "streams" if unknown > 1 else "stream"
@@ -120,7 +127,7 @@ async def show(settings: Settings, options: argparse.Namespace) -> int:
     return 0
 
 
-def parse_subject(options: argparse.Namespace) -> About:
+def parse_subject(options: argparse.Namespace) -> AuditSubject:
     """Return what the options ask about. Raises BadConfiguration unless it is exactly one thing."""
     owner = (options.tenant, options.agent, options.invoker)
     given = [options.stream is not None, any(part is not None for part in owner), options.command is not None]
@@ -128,15 +135,15 @@ def parse_subject(options: argparse.Namespace) -> About:
         message = "name one thing: a stream or an id, --command, or --tenant with --agent and --invoker"
         raise BadConfiguration(message)
     if not given[1]:
-        return About(stream=options.stream, command=options.command)
+        return AuditSubject(stream=options.stream, command=options.command)
     tenant, agent, invoker = owner
     if tenant is None or agent is None or invoker is None:
         message = "an owner is a --tenant, an --agent and an --invoker"
         raise BadConfiguration(message)
-    return About(owner=(tenant, agent, invoker))
+    return AuditSubject(owner=(tenant, agent, invoker))
 
 
-async def _entries(here: AuditLog, about: About) -> tuple[Sequence[HistoryEntry], int]:
+async def _entries(here: AuditLog, about: AuditSubject) -> tuple[Sequence[HistoryEntry], int]:
     where = about.partitions(here.partitions)
     if about.command is not None:
         return await _of_command(here, where, about.command), 0
@@ -154,7 +161,7 @@ async def _entries(here: AuditLog, about: About) -> tuple[Sequence[HistoryEntry]
 async def _of_stream(log: SqliteLog, name: str) -> Sequence[HistoryEntry]:
     """Return a stream's entries. Read only this stream, and the facts that may hide its entries."""
     records, hiding = _select_present(await log.stream(name)), HidingReader(log)
-    hiding.learn([*records, *await log.owners_erased(tenant_of(name))])
+    hiding.learn([*records, *await log.list_owner_erasures(tenant_of(name))])
     for fact in (decode_fact(record, linked=False) for record in records):
         if isinstance(fact.payload, SessionCreated):
             hiding.learn(await log.stream(stream(fact.tenant, "space", fact.payload.space)))
@@ -203,7 +210,7 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
         records = await usage.records(wanted, limit)
         more = await usage.count(wanted) - len(records) if len(records) == limit else 0
     for record in records:
-        text = json.dumps(record.plain(), ensure_ascii=False) if options.json else _line(record)
+        text = json.dumps(record.to_json(), ensure_ascii=False) if options.json else _line(record)
         sys.stdout.writelines(f"{escape_controls(line)}\n" for line in text.split("\n"))
     if more > 0:
         sys.stderr.write(f"{more} older records are not shown; see --limit\n")
@@ -232,7 +239,7 @@ def _parse_period_end(options: argparse.Namespace) -> int | None:
 
 def add_audit(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog audit`."""
-    group = verbs(parser)
+    group = add_verbs(parser)
     _show(group)
     _verify(group)
     _replay(group)
@@ -243,10 +250,10 @@ def add_audit(parser: argparse.ArgumentParser) -> None:
     _usage(group)
 
 
-def _verb(group: Subcommands, name: str, what: str) -> argparse.ArgumentParser:
+def _add_verb(group: Subcommands, name: str, what: str) -> argparse.ArgumentParser:
     command = add_subcommand(group, name, what)
     add_common_options(command)
-    runtime(command, "where the log is")
+    add_runtime_option(command, "where the log is")
     return command
 
 
@@ -257,7 +264,7 @@ def _owner(command: argparse.ArgumentParser) -> None:
 
 
 def _show(group: Subcommands) -> None:
-    command = _verb(group, "show", "the history of a stream, an owner or a command: when, who, what changed")
+    command = _add_verb(group, "show", "the history of a stream, an owner or a command: when, who, what changed")
     command.add_argument(
         "stream",
         nargs="?",
@@ -266,7 +273,7 @@ def _show(group: Subcommands) -> None:
     )
     command.add_argument("--command", metavar="ID", help="what the command with this id did")
     _owner(command)
-    as_json(command, "JSON Lines")
+    add_json_option(command, "JSON Lines")
     command.set_defaults(run=_run_show)
 
 
@@ -276,7 +283,9 @@ def _run_show(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _verify(group: Subcommands) -> None:
-    command = _verb(group, "verify", "check the log, decide its commands again, and compare views and vectors with it")
+    command = _add_verb(
+        group, "verify", "check the log, decide its commands again, and compare views and vectors with it"
+    )
     command.add_argument("--embed", action="store_true", help="embed every text again and compare the vectors too")
     command.add_argument("--heads", type=Path, metavar="FOLDER", help="compare with the signed heads in this folder")
     command.add_argument("--trust", metavar="KEY", help="the public key that the heads are signed with, in hex")
@@ -289,7 +298,7 @@ def _verify(group: Subcommands) -> None:
     command.add_argument(
         "--resume", type=Path, metavar="FILE", help="store the progress here, to continue after an interruption"
     )
-    as_json(command)
+    add_json_option(command)
     command.set_defaults(run=_run_verify)
 
 
@@ -300,13 +309,13 @@ def _run_verify(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _replay(group: Subcommands) -> None:
-    command = _verb(group, "replay", "the state of a stream, an owner or a tenant as it was at a moment")
+    command = _add_verb(group, "replay", "the state of a stream, an owner or a tenant as it was at a moment")
     command.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name or the id of something in it")
     command.add_argument(
         "--as-of", required=True, metavar="MOMENT", help="a time, all of a day, or a position as `audit show` prints it"
     )
     _owner(command)
-    as_json(command, "JSON Lines")
+    add_json_option(command, "JSON Lines")
     command.set_defaults(run=_run_replay)
 
 
@@ -316,7 +325,7 @@ def _run_replay(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _export(group: Subcommands) -> None:
-    command = _verb(group, "export", "write the facts as JSON Lines: a backup, a move, or a part for an auditor")
+    command = _add_verb(group, "export", "write the facts as JSON Lines: a backup, a move, or a part for an auditor")
     command.add_argument("folder", type=Path, metavar="FOLDER", help="where to write; created if missing")
     command.add_argument("--stream", metavar="STREAM", help="only this stream, by its name or the id at its end")
     _owner(command)
@@ -332,7 +341,7 @@ def _run_export(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _import(group: Subcommands) -> None:
-    command = _verb(group, "import", "make an export the log of an empty instance; interrupted, run it again")
+    command = _add_verb(group, "import", "make an export the log of an empty instance; interrupted, run it again")
     command.add_argument("folder", type=Path, metavar="FOLDER", help="the export")
     command.set_defaults(run=_run_import)
 
@@ -344,7 +353,7 @@ def _run_import(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _sign(group: Subcommands) -> None:
-    command = _verb(group, "sign", "sign the heads of all slots once; mnemolog worker audit does it on a schedule")
+    command = _add_verb(group, "sign", "sign the heads of all slots once; mnemolog worker audit does it on a schedule")
     _signer(command)
     command.add_argument("--old-key", type=Path, metavar="FILE", help="the previous key, which confirms the new one")
     command.set_defaults(run=_run_sign)
@@ -363,7 +372,9 @@ def _run_sign(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _prove(group: Subcommands) -> None:
-    command = _verb(group, "prove-erasure", "write a signed receipt that something was erased; 1 if any of it is left")
+    command = _add_verb(
+        group, "prove-erasure", "write a signed receipt that something was erased; 1 if any of it is left"
+    )
     command.add_argument(
         "stream", metavar="STREAM", help="the id of what was erased, or a stream's name for all that was in it"
     )
@@ -380,7 +391,7 @@ def _run_prove(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _usage(group: Subcommands) -> None:
-    command = _verb(group, "usage", "the usage log: who read what, when and how often, hour by hour")
+    command = _add_verb(group, "usage", "the usage log: who read what, when and how often, hour by hour")
     _owner(command)
     command.add_argument("--stream", help="the id of a session or space, or the name of what an audit asked about")
     command.add_argument("--actor", help="a principal, such as client/planner")
@@ -388,7 +399,7 @@ def _usage(group: Subcommands) -> None:
     command.add_argument("--until", metavar="T", help="only records that began by this time; a day is all of it")
     command.add_argument("--before", metavar="T", help="only records that began before this time")
     command.add_argument("--limit", type=int, metavar="N", help="how many at most, the newest ones (default: 1000)")
-    as_json(command, "JSON Lines")
+    add_json_option(command, "JSON Lines")
     command.set_defaults(run=_run_usage)
 
 

@@ -39,7 +39,7 @@ from mnemolog.audit.verification.partition import (
     verify_partition,
     walk_chains,
 )
-from mnemolog.audit.verification.rederivation import ChainSummary, DerivationCounts, Share, candidates, shares
+from mnemolog.audit.verification.rederivation import ChainSummary, DerivationCounts, SlotShare, candidates, shares
 from mnemolog.audit.verification.stores import FoldedViews, Memories, compare_vectors, memories
 from mnemolog.domain.ports.audit import OnProgress, StoredViews
 from mnemolog.domain.text_files import text_of
@@ -48,7 +48,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import project
 from mnemolog.runtime.deployment import deployment, open_audit_log
 from mnemolog.runtime.process import pool
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.search.model import load_embedder
 from mnemolog.runtime.settings.checks import is_key
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
@@ -106,14 +106,14 @@ async def verify(settings: Settings, options: argparse.Namespace) -> int:
         results[result.partition] = result
         _save_progress(options.resume, task, results)
 
-    with Bar() as bar:
+    with ProgressBar() as bar:
         if jobs > 1 and len(left) > 1:
-            with pool.processes(min(jobs, len(left)), bar.tell) as several:
+            with pool.processes(min(jobs, len(left)), bar.update) as several:
                 async for one in several.run(_verify_in_process, [(settings, partition, heads) for partition in left]):
                     save_result(one)
         else:
             for partition in left:
-                result, folded = await _verify_one(settings, partition, heads, bar.tell, jobs)
+                result, folded = await _verify_one(settings, partition, heads, bar.update, jobs)
                 known[partition] = memories(folded)
                 save_result(result)
         found = Differences()
@@ -159,18 +159,20 @@ def _heads(signed: _Signed) -> Sequence[SlotHead]:
 
 
 async def _verify_one(
-    settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress, jobs: int = 1
+    settings: Settings, partition: int, heads: Sequence[SlotHead], on_progress: OnProgress, jobs: int = 1
 ) -> tuple[PartitionReport, FoldedViews]:
     async with open_audit_log(settings) as here, deployment(settings).views() as views:
         large = jobs > 1 and await here.log.end(partition) >= pool.SHARED_FROM
-        with start_verifiers(settings, here.partitions, jobs, told) if large else nullcontext() as apart:
-            check = replace(_check(settings, here.partitions, told), views=views, heads=heads, apart=apart)
+        with start_verifiers(settings, here.partitions, jobs, on_progress) if large else nullcontext() as apart:
+            check = replace(_check(settings, here.partitions, on_progress), views=views, heads=heads, apart=apart)
             return await verify_partition(here.log, partition, check)
 
 
-def _check(settings: Settings, partitions: int, told: OnProgress) -> Check:
+def _check(settings: Settings, partitions: int, on_progress: OnProgress) -> Check:
     rules = settings.rules()
-    return Check(partitions, lambda: _state(rules), project, candidates(rules, former_rules(settings)), told=told)
+    return Check(
+        partitions, lambda: _state(rules), project, candidates(rules, former_rules(settings)), on_progress=on_progress
+    )
 
 
 def _state(rules: Rules) -> State:
@@ -182,9 +184,11 @@ def _state(rules: Rules) -> State:
 
 
 @contextmanager
-def start_verifiers(settings: Settings, partitions: int, jobs: int, told: OnProgress) -> Iterator[ParallelVerifier]:
+def start_verifiers(
+    settings: Settings, partitions: int, jobs: int, on_progress: OnProgress
+) -> Iterator[ParallelVerifier]:
     """Provide `jobs` processes that verify one partition together. They are started at once."""
-    with pool.processes(jobs, told) as several:
+    with pool.processes(jobs, on_progress) as several:
         yield _PoolVerifier(settings, partitions, jobs, several)
 
 
@@ -209,29 +213,31 @@ class _PoolVerifier:
 
 
 def _walk(
-    settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress
+    settings: Settings, partition: int, heads: Sequence[SlotHead], on_progress: OnProgress
 ) -> tuple[PartitionReport, ChainSummary]:
     async def walk() -> tuple[PartitionReport, ChainSummary]:
         async with open_audit_log(settings) as here:
-            return await walk_chains(here.log, partition, replace(_check(settings, here.partitions, told), heads=heads))
+            return await walk_chains(
+                here.log, partition, replace(_check(settings, here.partitions, on_progress), heads=heads)
+            )
 
     return asyncio.run(walk())
 
 
 def _derive(
-    settings: Settings, share: Share, to: ChainSummary, told: OnProgress
+    settings: Settings, share: SlotShare, to: ChainSummary, on_progress: OnProgress
 ) -> tuple[DerivationCounts, Differences]:
     async def derive() -> tuple[DerivationCounts, Differences]:
         async with open_audit_log(settings) as here:
-            return await rederive_facts(here.log, share, _check(settings, here.partitions, told), to)
+            return await rederive_facts(here.log, share, _check(settings, here.partitions, on_progress), to)
 
     return asyncio.run(derive())
 
 
 def _verify_in_process(
-    settings: Settings, partition: int, heads: Sequence[SlotHead], told: OnProgress
+    settings: Settings, partition: int, heads: Sequence[SlotHead], on_progress: OnProgress
 ) -> PartitionReport:
-    return asyncio.run(_verify_one(settings, partition, heads, told))[0]
+    return asyncio.run(_verify_one(settings, partition, heads, on_progress))[0]
 
 
 # ---- vectors ---------------------------------------------------------------------------------------------------------

@@ -119,7 +119,7 @@ def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
 def _values(text: str) -> Iterator[tuple[int, Any]]:
     """Yield each object with its position. Raises ValueError for invalid JSON, or an array without an end."""
     at, inside = 0, False
-    while (at := _after_space(text, at)) < len(text):
+    while (at := _skip_space(text, at)) < len(text):
         if text[at] in "[]" and inside == (text[at] == "]"):
             inside, at = not inside, at + 1
             continue
@@ -131,6 +131,6 @@ def _values(text: str) -> Iterator[tuple[int, Any]]:
         raise json.JSONDecodeError(message, text, max(0, len(text) - 1))
 
 
-def _after_space(text: str, at: int) -> int:
+def _skip_space(text: str, at: int) -> int:
     found = _SPACE.match(text, at)
     return found.end() if found else at

@@ -60,7 +60,7 @@ def instant(option: str, text: str, *, until: bool = False) -> int:
     `until` says that the option names the end of a period.
     """
     try:
-        found = understood(text, clock.time_ns() // 1_000, until=until)
+        found = parse_moment(text, clock.time_ns() // 1_000, until=until)
     except (ValueError, OverflowError) as error:
         why = f": {error}" if str(error).startswith("write") else ""
         message = (
@@ -80,7 +80,7 @@ def moment(option: str, text: str, *, until: bool = False) -> Moment:
     return Moment(time=instant(option, text, until=until))
 
 
-def understood(text: str, now: int, *, until: bool = False, zone: tzinfo | None = None) -> ParsedTime:
+def parse_moment(text: str, now: int, *, until: bool = False, zone: tzinfo | None = None) -> ParsedTime:
     """Return the time in a text. `now` (µs) and `zone`, by default the machine's, are used to understand it.
 
     Raises ValueError.

@@ -15,7 +15,7 @@ def add_subcommand(group: Subcommands, name: str, what: str) -> argparse.Argumen
     return group.add_parser(name, help=what, description=f"{what[0].upper()}{what[1:]}.")
 
 
-def verbs(parser: argparse.ArgumentParser, metavar: str = "COMMAND") -> Subcommands:
+def add_verbs(parser: argparse.ArgumentParser, metavar: str = "COMMAND") -> Subcommands:
     """Return the group for a command's own commands, such as `create` and `list` of `mnemolog clients`."""
     return parser.add_subparsers(title="commands", required=True, metavar=metavar)
 
@@ -26,17 +26,17 @@ def add_common_options(command: argparse.ArgumentParser) -> None:
     command.add_argument("--config", metavar="FILE", type=Path, help="a TOML file of settings")
 
 
-def runtime(command: argparse.ArgumentParser, what: str) -> None:
+def add_runtime_option(command: argparse.ArgumentParser, what: str) -> None:
     """Add the option for the runtime. `what` is the beginning of its description."""
     command.add_argument("--runtime", choices=["embedded", "kafka"], help=f"{what} (default embedded)")
 
 
-def as_json(command: argparse.ArgumentParser, what: str = "JSON") -> None:
+def add_json_option(command: argparse.ArgumentParser, what: str = "JSON") -> None:
     """Add the option `--json`."""
     command.add_argument("--json", action="store_true", help=f"print {what}, for programs")
 
 
-def count(text: str) -> int:
+def parse_count(text: str) -> int:
     """Parse a whole number from 1 on. Raises ArgumentTypeError."""
     if not text.isdecimal() or int(text) < 1:
         message = "must be a whole number from 1 on"
@@ -47,6 +47,6 @@ def count(text: str) -> int:
 def bind_command(command: argparse.ArgumentParser, run: Callable[..., int], **defaults: str) -> None:
     """Add the options of a command that works on either runtime, and set the function that runs it."""
     add_common_options(command)
-    runtime(command, "where the data is")
-    as_json(command)
+    add_runtime_option(command, "where the data is")
+    add_json_option(command)
     command.set_defaults(run=run, **defaults)

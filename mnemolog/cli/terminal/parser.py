@@ -43,7 +43,7 @@ _DASHED_TOKEN = re.compile(r"-[\w-]{42}")
 _CHOICE = re.compile(r"invalid choice: '(.*?)' \(choose from (.*)\)", re.DOTALL)
 
 
-def as_meant(arguments: Sequence[str], commands: Collection[str]) -> list[str]:
+def normalize_arguments(arguments: Sequence[str], commands: Collection[str]) -> list[str]:
     """Return the arguments in their normal form."""
     ended = arguments.index("--") if "--" in arguments else len(arguments)
     given: list[str] = []
@@ -51,7 +51,7 @@ def as_meant(arguments: Sequence[str], commands: Collection[str]) -> list[str]:
         if given[-1:] == ["--token"] and _DASHED_TOKEN.match(one):
             given[-1] += f"={one}"
         else:
-            given.append(_option(one))
+            given.append(_normalize_option(one))
     before: list[str] = []
     while given and given[0].partition("=")[0] in _ANYWHERE:
         count = 1 if "=" in given[0] else 2
@@ -68,7 +68,7 @@ def as_meant(arguments: Sequence[str], commands: Collection[str]) -> list[str]:
     return [*given, *before, *arguments[ended:]]
 
 
-def _option(text: str) -> str:
+def _normalize_option(text: str) -> str:
     found = _OPTION.fullmatch(text)
     return text if found is None else f"--{found[2].replace('_', '-')}{found[3] or ''}"
 
@@ -149,20 +149,22 @@ class Parser(argparse.ArgumentParser):
         """End with an error message, and a suggestion if possible."""
         if found := _CHOICE.search(message):
             choices = [choice.strip(" '") for choice in found[2].split(",")]
-            if meant := _nearest(found[1], choices):
+            if meant := _suggest_name(found[1], choices):
                 message = f"{message[: found.start()]}invalid choice: '{found[1]}'; did you mean `{meant}`?"
         elif message.startswith("unrecognized arguments: ") and Parser._deepest is not None:
             unknown = message.removeprefix("unrecognized arguments: ").split(" ")
             options = [name for name in Parser._deepest._option_string_actions if name.startswith("--")]  # noqa: SLF001
             near = [
-                meant for one in unknown if one.startswith("-") and (meant := _nearest(one.partition("=")[0], options))
+                meant
+                for one in unknown
+                if one.startswith("-") and (meant := _suggest_name(one.partition("=")[0], options))
             ]
             if near:
                 message += f"; did you mean {' and '.join(near)}?"
         super().error(message)
 
 
-def _nearest(typed: str, known: Sequence[str]) -> str | None:
+def _suggest_name(typed: str, known: Sequence[str]) -> str | None:
     """Return the most similar known name, or None."""
     meant = _MEANT.get(typed.lower())
     if meant in known:
@@ -170,7 +172,7 @@ def _nearest(typed: str, known: Sequence[str]) -> str | None:
     return next(iter(get_close_matches(typed.lower(), known, 1, 0.6)), None)
 
 
-def printable(*, as_json: bool) -> None:
+def configure_streams(*, as_json: bool) -> None:
     """Make sure that all text can be printed, even if a terminal or pipe does not use UTF-8.
 
     Characters that it does not support are replaced. JSON is always in UTF-8.

@@ -235,7 +235,7 @@ def user_mark(token: str, user: str) -> str:
     return sha256(f"{token}\n{user}".encode()).hexdigest()
 
 
-def speaks_for(token: Mapping[str, Any], user: str) -> bool:
+def belongs_to_user(token: Mapping[str, Any], user: str) -> bool:
     """Tell whether a token, given by its row in the views, belongs to a user."""
     return token["user"] == user or token.get("user_sha256") == user_mark(token["id"], user)
 

@@ -23,14 +23,14 @@ from mnemolog.domain.aggregates.session import (
     EventDeleted,
     SessionDeleted,
     draft_executions,
+    find_visible_session,
     no_session,
-    readable,
     sequence_of,
 )
 from mnemolog.domain.aggregates.session_commands import SessionTarget
 from mnemolog.domain.aggregates.space import SpaceDeleted, no_space
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, SessionState, SpaceState, StateReader
-from mnemolog.domain.aggregates.strategy import ExtractionCompleted, StrategyKind, StrategyRearmed, deadline, hides
+from mnemolog.domain.aggregates.strategy import ExtractionCompleted, StrategyKind, StrategyRearmed, deadline, is_hiding
 from mnemolog.domain.erasure import memory as memory_erasure
 from mnemolog.domain.erasure import message as message_erasure
 from mnemolog.domain.values.outcomes import Reason, Rejected
@@ -93,7 +93,7 @@ def execute(seen: StateReader, case: DecisionContext, command: ExecuteStrategy) 
 
 def complete(seen: StateReader, case: DecisionContext, command: CompleteExtraction) -> Decision:
     """Record that a due extraction of memories is done; a second time is rejected."""
-    state = readable(seen, case, command.target)
+    state = find_visible_session(seen, case, command.target)
     if isinstance(state, Rejected):
         return state
     if EXTRACTION not in state.fired or state.extracted:
@@ -102,7 +102,7 @@ def complete(seen: StateReader, case: DecisionContext, command: CompleteExtracti
     if command.target.through is not None and _has_newer_event(seen, name, state, from_text(command.target.through)):
         return Rejected(Reason.STALE_EVENT, "events were added or changed after those that were read; read them first")
     drafts = [Draft(name, command.target.session, ExtractionCompleted())]
-    if hides(state, EXTRACTION):
+    if is_hiding(state, EXTRACTION):
         drafts.append(Draft(name, command.target.session, SessionDeleted()))
     return drafts
 
@@ -138,7 +138,7 @@ def expire(seen: StateReader, case: DecisionContext, command: ExpireRecord) -> D
             return memory.reject_missing()
         (first,) = seen.list_facts(name, None, 1)
         return _reject_unless_due(case, first.time, target.cutoff) or memory_erasure.purge(seen, case, name)
-    found = message.readable(seen, case, target.id)
+    found = message.find_visible_message(seen, case, target.id)
     if found is None:
         return message.reject_missing()
     _, written = found

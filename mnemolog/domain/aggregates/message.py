@@ -263,7 +263,9 @@ def group_of(seen: StateReader, case: DecisionContext, talk: Conversation) -> st
     return seen.key(name_mark(seen, case.tenant, talk.agent, talk.invoker, talk.group))
 
 
-def readable(seen: StateReader, case: DecisionContext, message: str) -> tuple[str, Sequence[Written]] | None:
+def find_visible_message(
+    seen: StateReader, case: DecisionContext, message: str
+) -> tuple[str, Sequence[Written]] | None:
     """Return a visible message's stream and its facts, as erasing it needs them; else None."""
     name = seen.group_of(message)
     found = seen.stream(name) if name and tenant_of(name) == case.tenant else None
@@ -275,7 +277,7 @@ def readable(seen: StateReader, case: DecisionContext, message: str) -> tuple[st
 
 def changeable(seen: StateReader, case: DecisionContext, message: str) -> str | None:
     """Return the stream of a visible message that may get another fact, else None."""
-    found = readable(seen, case, message)
+    found = find_visible_message(seen, case, message)
     return found[0] if found and len(found[1]) < FACT_LIMIT else None
 
 

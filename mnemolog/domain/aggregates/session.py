@@ -266,7 +266,7 @@ def create(seen: StateReader, case: DecisionContext, command: CreateSession) -> 
 def update(seen: StateReader, case: DecisionContext, command: UpdateSession) -> Decision:
     """Change a session if its version is the expected one; each accepted change makes the version one higher."""
     (change,) = command.parts
-    state = readable(seen, case, command.target)
+    state = find_visible_session(seen, case, command.target)
     if isinstance(state, Rejected):
         return state
     expected = command.target.version
@@ -285,7 +285,7 @@ def update(seen: StateReader, case: DecisionContext, command: UpdateSession) -> 
 
 def delete(seen: StateReader, case: DecisionContext, command: DeleteSession) -> Decision:
     """Hide a session by one fact, even if it has many events."""
-    state = readable(seen, case, command.target)
+    state = find_visible_session(seen, case, command.target)
     if isinstance(state, Rejected):
         return state
     return [Draft(_stream(case, command.target), command.target.session, SessionDeleted())]
@@ -293,7 +293,7 @@ def delete(seen: StateReader, case: DecisionContext, command: DeleteSession) -> 
 
 def append(seen: StateReader, case: DecisionContext, command: AppendEvents) -> Decision:
     """Append all events with consecutive sequence ids, or none of them."""
-    state = readable(seen, case, command.target)
+    state = find_visible_session(seen, case, command.target)
     if isinstance(state, Rejected):
         return state
     if refused := _foreign_emitter(seen, state, (event.emitter for event in command.parts)):
@@ -308,7 +308,7 @@ def append(seen: StateReader, case: DecisionContext, command: AppendEvents) -> D
 
 def change_events(seen: StateReader, case: DecisionContext, command: UpdateEvents) -> Decision:
     """Change all events or none of them; each must still have the token that the caller saw."""
-    state = readable(seen, case, command.target)
+    state = find_visible_session(seen, case, command.target)
     if isinstance(state, Rejected):
         return state
     name = _stream(case, command.target)
@@ -327,7 +327,7 @@ def change_events(seen: StateReader, case: DecisionContext, command: UpdateEvent
 
 def delete_event(seen: StateReader, case: DecisionContext, command: DeleteEvent) -> Decision:
     """Hide one event; its sequence id stays used."""
-    state = readable(seen, case, command.target)
+    state = find_visible_session(seen, case, command.target)
     if isinstance(state, Rejected):
         return state
     name = _stream(case, command.target)
@@ -349,7 +349,7 @@ def _stream(case: DecisionContext, target: SessionTarget) -> str:
     return stream(case.tenant, "session", target.session)
 
 
-def readable(seen: StateReader, case: DecisionContext, target: SessionTarget) -> SessionState | Rejected:
+def find_visible_session(seen: StateReader, case: DecisionContext, target: SessionTarget) -> SessionState | Rejected:
     """Return the session if the caller owns its space and neither is hidden, otherwise a rejection."""
     if not readable_space(seen, case, target):
         return no_space()

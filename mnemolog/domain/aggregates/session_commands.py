@@ -93,7 +93,7 @@ class EventChange(Part):
 
     @field_validator("emitter")
     @classmethod
-    def _an_emitter(cls, emitter: Emitter | None) -> Emitter | None:
+    def _check_emitter(cls, emitter: Emitter | None) -> Emitter | None:
         if emitter is None:
             message = "an event's emitter can be replaced, not removed"
             raise ValueError(message)
@@ -165,7 +165,7 @@ class UpdateEvents(Command):
     parts: Annotated[tuple[EventChange, ...], Field(strict=False, min_length=1, max_length=BATCH_LIMIT)]
 
     @model_validator(mode="after")
-    def _each_once(self) -> Self:
+    def _check_unique(self) -> Self:
         if len({change.sequence_id for change in self.parts}) < len(self.parts):
             message = "each event can be changed once in a batch; a sequenceId stands here twice"
             raise ValueError(message)

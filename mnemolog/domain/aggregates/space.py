@@ -22,7 +22,7 @@ from mnemolog.domain.values.streams import own_id, stream
 _URL = re.compile(r"(?ai:https?)://[^\s/?#]+\S*")
 
 
-def _a_url(text: str) -> str:
+def _check_url(text: str) -> str:
     if not _URL.fullmatch(text):
         message = "must be an http or https URL"
         raise ValueError(message)
@@ -31,7 +31,7 @@ def _a_url(text: str) -> str:
 
 ModelName = Annotated[str, Field(max_length=200)]
 Instructions = Annotated[str, Field(max_length=10_000)]
-Url = Annotated[str, Field(max_length=2_083), AfterValidator(_a_url)]
+Url = Annotated[str, Field(max_length=2_083), AfterValidator(_check_url)]
 
 # ---- commands --------------------------------------------------------------------------------------------------------
 

@@ -255,7 +255,7 @@ class StateReader(Protocol):
         """Return an acceptance, if it is known; it may already be outside the window."""
         ...
 
-    def outside(self, slot: int, ordinal: int, size: int) -> bool:
+    def is_outside_window(self, slot: int, ordinal: int, size: int) -> bool:
         """Tell whether an acceptance with this ordinal is older than the newest `size` of its slot."""
         ...
 

@@ -130,7 +130,7 @@ def deadline(state: SessionState, kind: str) -> tuple[int, bool] | None:
     return min(timers, default=None)
 
 
-def hides(state: SessionState, kind: str) -> bool:
+def is_hiding(state: SessionState, kind: str) -> bool:
     """Tell whether a strategy of this type hides the session in the end."""
     return any(s.hides for s in state.strategies if s.type == kind)
 

@@ -30,7 +30,7 @@ def purge(seen: StateReader, case: DecisionContext, name: str, *, alone: bool = 
     if state is None:
         return memory.reject_missing()
     earlier = [] if alone else lineage.find_predecessors(lineage.read_members(seen, state.lineage), name)
-    return purge_many(seen, case, [name, *earlier], ranges.room())
+    return purge_many(seen, case, [name, *earlier], ranges.get_erase_limit())
 
 
 def purge_many(
@@ -63,10 +63,10 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
     if found is None or not isinstance(found.body, MemoryState):
         return memory.reject_missing()
     if memory.live(seen, name) is None:
-        return [erase_first(seen, case, name, ranges.room(target))[0]]
+        return [erase_first(seen, case, name, ranges.get_erase_limit(target))[0]]
     if target.cutoff is None or found.body.retired in {"", "replaced"}:
         return ranges.not_hidden()
-    return ranges.too_early(case, target, found.head.last) or purge(seen, case, name)
+    return ranges.reject_within_grace(case, target, found.head.last) or purge(seen, case, name)
 
 
 def erase_first(seen: StateReader, case: DecisionContext, name: str, room: int) -> tuple[Draft, int]:

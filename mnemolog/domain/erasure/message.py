@@ -26,7 +26,7 @@ def delete(seen: StateReader, case: DecisionContext, command: DeleteMessage) -> 
 
 def purge(seen: StateReader, case: DecisionContext, identifier: str, *, alone: bool = False) -> Decision:
     """Erase a message, and unless `alone` the memories of its piece."""
-    found = message.readable(seen, case, identifier)
+    found = message.find_visible_message(seen, case, identifier)
     if found is None:
         return message.reject_missing()
     name, written = found
@@ -77,7 +77,7 @@ def _first_messages(seen: StateReader, name: str) -> list[Sequence[Written]]:
     messages: list[Sequence[Written]] = []
     taken: set[Written] = set()
     for fact in written:
-        if fact not in taken and len(taken) < ranges.room():
+        if fact not in taken and len(taken) < ranges.get_erase_limit():
             messages.append(list_facts(seen, name, fact))
             taken.update(messages[-1])
     return messages

@@ -127,7 +127,7 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
     if found is None or not isinstance(found.body, OwnerState):
         return Rejected(Reason.NOT_FOUND, "there is no erasure with this id, or it is done")
     state = found.body
-    room = ranges.room(command.target)
+    room = ranges.get_erase_limit(command.target)
     left = ranges.inventory(seen, case.rules, state.owner, room)
     rows = [row for row in left if row.ordinal < state.below]
     if rows:

@@ -93,7 +93,7 @@ def in_window(seen: StateReader, slot: int, acceptance: Acceptance, rules: Rules
         return False
     if acceptance.ordinal >= known.ordinal - rules.window_size:
         return True
-    return not seen.outside(slot, acceptance.ordinal, rules.window_size)
+    return not seen.is_outside_window(slot, acceptance.ordinal, rules.window_size)
 
 
 def summarize_erased(seen: StateReader, case: DecisionContext, written: Sequence[Written]) -> tuple[Took, ...]:
@@ -114,7 +114,7 @@ def summarize_erased(seen: StateReader, case: DecisionContext, written: Sequence
     return tuple(kept)
 
 
-def too_early(case: DecisionContext, target: EraseTarget, hidden: int) -> Rejected | None:
+def reject_within_grace(case: DecisionContext, target: EraseTarget, hidden: int) -> Rejected | None:
     """Return a rejection if the grace since `hidden` (µs) has not passed.
 
     0 means that the erasure has already begun.
@@ -163,7 +163,7 @@ def _has_facts_left(seen: StateReader, row: Owned) -> bool:
     return any(fact.ordinal == row.ordinal for fact in seen.list_facts(row.stream, row.subject, ERASE_LIMIT))
 
 
-def room(target: EraseTarget | None = None) -> int:
+def get_erase_limit(target: EraseTarget | None = None) -> int:
     """Return how many facts this command may erase."""
     return min(target.limit, ERASE_LIMIT) if target and target.limit else ERASE_LIMIT
 

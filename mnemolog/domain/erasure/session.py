@@ -35,9 +35,9 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
         hidden = _find_hidden_time(seen, name, state)
     if hidden is None:
         return ranges.not_hidden()
-    if early := ranges.too_early(case, command.target, hidden):
+    if early := ranges.reject_within_grace(case, command.target, hidden):
         return early
-    return [draft_purge(seen, case, name, room=ranges.room(command.target), entry=chosen)[0]]
+    return [draft_purge(seen, case, name, room=ranges.get_erase_limit(command.target), entry=chosen)[0]]
 
 
 def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:

@@ -29,9 +29,9 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
         return no_space()
     if not found.body.deleted:
         return ranges.not_hidden()
-    if early := ranges.too_early(case, command.target, found.body.hidden):
+    if early := ranges.reject_within_grace(case, command.target, found.body.hidden):
         return early
-    room = ranges.room(command.target)
+    room = ranges.get_erase_limit(command.target)
     if command.target.kind == "contents":
         return _range(seen, case, name, room)
     written, all_of_it = ranges.reach(seen, name, None)

@@ -25,7 +25,7 @@ def _no_constant(name: str) -> NoReturn:
     raise ValueError(message)
 
 
-def _finite(text: str) -> float:
+def _parse_finite(text: str) -> float:
     value = float(text)
     if isinf(value):
         message = "a number is out of range"
@@ -37,7 +37,7 @@ _ESCAPE = "\\u"
 """Valid UTF-8 can contain a lone surrogate only as an escape."""
 _STRICT = (False, False)
 """Arguments of the encoder: do not skip keys that are not text, and do not allow NaN."""
-_DECODER = json.JSONDecoder(parse_constant=_no_constant, parse_float=_finite)
+_DECODER = json.JSONDecoder(parse_constant=_no_constant, parse_float=_parse_finite)
 _REREADER = json.JSONDecoder()
 
 
@@ -94,7 +94,7 @@ def reread(raw: bytes | str) -> Any:
 
 
 def headers(raw: str) -> dict[str, str]:
-    """Read a record's headers that `plain` has written. Raises ValueError.
+    """Read a record's headers that `dumps_without_fractions` has written. Raises ValueError.
 
     There are only a few names, so the parser caches them instead of creating new strings for each record.
     """
@@ -136,7 +136,7 @@ def dumps(value: Any) -> bytes:
     return _compact(value).encode()
 
 
-def plain(value: Any) -> bytes:
+def dumps_without_fractions(value: Any) -> bytes:
     """Return the same bytes as `dumps`, for JSON without fractions, which encoders write differently.
 
     pydantic's encoder takes less than half of the time.

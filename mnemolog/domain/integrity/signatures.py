@@ -183,7 +183,7 @@ _CREDENTIALS = "access."
 _MAY_CHANGE_CREDENTIALS = ("operator/", "worker/")
 
 
-def flaw(said: tuple[str, str, str, str], proof: Proof | None, at: int, rules: Rules) -> str:
+def find_signature_flaw(said: tuple[str, str, str, str], proof: Proof | None, at: int, rules: Rules) -> str:
     """Return why a command is not proven to be its actor's, empty if it is, or need not be.
 
     `said` is its id, type, tenant and actor; `at` the log's time (µs).

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.search import Past
+from mnemolog.domain.ports.search import PastMoment
 from mnemolog.domain.ports.storage import Checkpoint, Scope
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.fact import Fact
@@ -127,7 +127,7 @@ def ignore_progress(_what: str, _done: int, _whole: int) -> None:
     """Report no progress."""
 
 
-class NotAsked(MnemologError):
+class InvalidQuestion(MnemologError):
     """The question is not valid; the text says how to ask."""
 
 
@@ -147,23 +147,29 @@ Earlier = dict[tuple[str, str], list[Json]]
 
 
 class Audits(Protocol):
-    """Questions about the past, answered from the log. Raises NotAsked if a question is not valid."""
+    """Questions about the past, answered from the log. Raises InvalidQuestion if a question is not valid."""
 
-    async def history(self, question: AuditQuestion, told: OnProgress = ignore_progress) -> Json:
+    async def history(self, question: AuditQuestion, on_progress: OnProgress = ignore_progress) -> Json:
         """Return `entries`, oldest first, and the number of streams whose owner is no longer known."""
         ...
 
-    async def state(self, question: AuditQuestion, as_of: str, told: OnProgress = ignore_progress) -> Json:
+    async def state(self, question: AuditQuestion, as_of: str, on_progress: OnProgress = ignore_progress) -> Json:
         """Return `rows` as they were at a time or position, and what has been `erased` since then."""
         ...
 
     async def search(
-        self, scope: Scope, query: str, threshold: float, top: int, as_of: str, told: OnProgress = ignore_progress
+        self,
+        scope: Scope,
+        query: str,
+        threshold: float,
+        top: int,
+        as_of: str,
+        on_progress: OnProgress = ignore_progress,
     ) -> Json:
         """Rank a scope's memories as they were then, by exact search. Also return the `model` and what was `erased`."""
         ...
 
-    def open_past(self, scope: Scope, as_of: str) -> Past:
+    def open_past(self, scope: Scope, as_of: str) -> PastMoment:
         """Return a reader of a scope's memories at a moment."""
         ...
 
@@ -177,6 +183,6 @@ class Audits(Protocol):
         """Return all facts of these memories by id, without the memories that are deleted by now."""
         ...
 
-    async def earlier(self, tenant: str, ids: Collection[str]) -> Earlier:
+    async def read_earlier_values(self, tenant: str, ids: Collection[str]) -> Earlier:
         """Return what memories, spaces, sessions and their events said before they were changed."""
         ...

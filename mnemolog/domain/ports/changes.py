@@ -30,7 +30,7 @@ class ChangesPage(NamedTuple):
     after: str
 
 
-class ToldChange(NamedTuple):
+class FeedItem(NamedTuple):
     """An entry, or None if there was nothing to show, and the cursor after it."""
 
     cursor: str
@@ -38,12 +38,12 @@ class ToldChange(NamedTuple):
 
 
 class Changes(Protocol):
-    """The changes to a tenant's data. Raises NotAsked for an invalid cursor, and Unavailable."""
+    """The changes to a tenant's data. Raises InvalidQuestion for an invalid cursor, and Unavailable."""
 
     async def page(self, wanted: ChangeFilter, before: str | None, limit: int) -> ChangesPage:
         """Return the newest changes, or those before a cursor. There may be fewer than `limit` although more exist."""
         ...
 
-    def follow(self, wanted: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[ToldChange, None]:
+    def follow(self, wanted: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[FeedItem, None]:
         """Yield changes after a cursor, or from now on, in their order. With `live`, wait for new ones without end."""
         ...

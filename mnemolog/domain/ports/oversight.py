@@ -19,7 +19,7 @@ class ErasuresPage(NamedTuple):
 
 
 class Oversight(Protocol):
-    """Questions of a tenant's administrators. Raises NotAsked for an invalid cursor, and Unavailable."""
+    """Questions of a tenant's administrators. Raises InvalidQuestion for an invalid cursor, and Unavailable."""
 
     async def count_hidden(self, tenant: str) -> Sequence[Json]:
         """Return what is hidden but not yet erased.

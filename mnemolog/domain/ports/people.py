@@ -21,7 +21,7 @@ class PersonListed(NamedTuple):
     """The number of sessions, in anybody's spaces, in which the user takes part."""
 
 
-class KeptByAgent(NamedTuple):
+class AgentCounts(NamedTuple):
     """How much an agent has stored about a person."""
 
     agent: str
@@ -37,7 +37,7 @@ class SpaceOf(NamedTuple):
     created: int
 
 
-class TakesPart(NamedTuple):
+class Participation(NamedTuple):
     """A session of the person (`own`) or of another user. `said`: the sequence ids of the person's events in it."""
 
     id: str
@@ -68,9 +68,9 @@ class KnownPerson:
     """All data about a user; empty if there is none."""
 
     user: str
-    agents: Sequence[KeptByAgent] = ()
+    agents: Sequence[AgentCounts] = ()
     spaces: Sequence[SpaceOf] = ()
-    sessions: Sequence[TakesPart] = ()
+    sessions: Sequence[Participation] = ()
     credentials: Sequence[CredentialOf] = ()
     hold: Hold | None = None
 

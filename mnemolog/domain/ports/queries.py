@@ -244,7 +244,7 @@ class CountedPage(NamedTuple, Generic[Row]):
 ThingKind = Literal["memory", "message", "session", "space"]
 
 
-class Talk(NamedTuple):
+class ConversationSpan(NamedTuple):
     """A conversation: its first and its newest message, and how many it has."""
 
     first: MessageRow
@@ -288,7 +288,9 @@ class Queries(Protocol):
         """Return the last messages of one agent and invoker, oldest first."""
         ...
 
-    async def talks(self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None) -> Sequence[Talk]:
+    async def list_conversations(
+        self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None
+    ) -> Sequence[ConversationSpan]:
         """Return the conversations of an invoker, the one with the newest message first.
 
         `wanted` names the invoker, and the agent if only its conversations are wanted. With `after`, only those whose
@@ -336,7 +338,7 @@ class Queries(Protocol):
         """Return the sessions of a space that wait for the extraction of memories, the longest wait first."""
         ...
 
-    async def older(self, tenant: str, category: Category, before: int) -> int:
+    async def count_older(self, tenant: str, category: Category, before: int) -> int:
         """Count a tenant's memories or messages that were created before a time."""
         ...
 
@@ -391,7 +393,7 @@ class Queries(Protocol):
         ...
 
 
-class Published(NamedTuple):
+class PublishResult(NamedTuple):
     """The position of a command in its log, and its outcome if it came within the waiting time."""
 
     partition: int
@@ -410,7 +412,7 @@ class Commands(Protocol):
         """
         ...
 
-    async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[Published]:
+    async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
         """Append commands, in order within each slot, and return their positions.
 
         Wait at most `wait` seconds for outcomes.

@@ -45,7 +45,7 @@ class DueExtraction(NamedTuple):
     session: str
 
 
-class Hidden(NamedTuple):
+class HiddenRecord(NamedTuple):
     """Something hidden but not yet erased. `entry` is an event's number, otherwise empty."""
 
     tenant: str
@@ -77,7 +77,7 @@ class Due(Protocol):
         """Return a tenant's records that were created before a time, oldest first."""
         ...
 
-    async def older(self, tenant: str, category: Category, before: int) -> int:
+    async def count_older(self, tenant: str, category: Category, before: int) -> int:
         """Count these records in all partitions."""
         ...
 
@@ -89,7 +89,7 @@ class Due(Protocol):
         """Return the sessions that wait for the extraction of memories, the longest wait first."""
         ...
 
-    async def list_hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[Hidden]:
+    async def list_hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[HiddenRecord]:
         """Return what was hidden before a time and is not yet erased, oldest first."""
         ...
 

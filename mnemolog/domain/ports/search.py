@@ -46,7 +46,7 @@ class SearchQuestion:
             raise ValueError(message)
 
 
-class Ranked(NamedTuple):
+class RankedMemory(NamedTuple):
     """A result: the memory as it is now, its score in 0..1 within this answer, and its cosine similarity.
 
     The similarity is None in a search by words, and for a memory that is not indexed yet.
@@ -60,7 +60,7 @@ class Ranked(NamedTuple):
 class SearchAnswer(NamedTuple):
     """Results, best first. `waiting`: how many memories can be found only by words, as they are not indexed yet."""
 
-    hits: Sequence[Ranked]
+    hits: Sequence[RankedMemory]
     waiting: int = 0
 
 
@@ -79,7 +79,7 @@ class ReadPast(Protocol):
         ...
 
 
-class Past(NamedTuple):
+class PastMoment(NamedTuple):
     """A moment. Its `time` (µs) is None if it was named by a position in the log."""
 
     time: int | None
@@ -138,7 +138,7 @@ class Search(Protocol):
         """
         ...
 
-    async def find_past(self, scope: Scope, question: SearchQuestion, past: Past) -> SearchAnswer:
+    async def find_past(self, scope: Scope, question: SearchQuestion, past: PastMoment) -> SearchAnswer:
         """Return what `find` would have at a moment, without the memories that were erased since."""
         ...
 
@@ -150,7 +150,7 @@ class Search(Protocol):
         """Return the best memories and the best messages, from one run of the model."""
         ...
 
-    def behind(self) -> str:
+    def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet.
 
         Empty if all can, or if this is not known here.

@@ -195,7 +195,7 @@ _ITSELF = 1 - 1e-6
 """The similarity of every text to itself: less than 1 because vectors have single precision."""
 
 
-def reaches(similarity: float, threshold: float) -> bool:
+def meets_threshold(similarity: float, threshold: float) -> bool:
     """Tell whether a similarity is at least the threshold."""
     return similarity >= min(threshold, _ITSELF)
 

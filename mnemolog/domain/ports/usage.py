@@ -60,7 +60,7 @@ class UsageRecord:
     found: int
     queries: tuple[str, ...] = ()
 
-    def plain(self) -> Json:
+    def to_json(self) -> Json:
         """Return the record as JSON, without its key."""
         plain: Json = {
             "tenant": self.tenant,
@@ -170,14 +170,14 @@ def _slot_at_end(stream: str) -> int | None:
     return None if identifier is None else slot_in(identifier)
 
 
-def ended_before(now: int) -> int:
+def get_hour_start(now: int) -> int:
     """Return the start of the current hour. Records of earlier hours no longer change."""
     return now // HOUR * HOUR
 
 
 def encode_usage(record: UsageRecord) -> bytes:
     """Return the value of a record."""
-    return canonical_json.dumps(record.plain())
+    return canonical_json.dumps(record.to_json())
 
 
 def decode_usage(key: str, value: bytes) -> UsageRecord:
@@ -201,7 +201,7 @@ def decode_usage(key: str, value: bytes) -> UsageRecord:
         raise Malformed(message) from error
 
 
-def in_order(records: Iterable[UsageRecord], limit: int | None = None) -> Sequence[UsageRecord]:
+def select_newest(records: Iterable[UsageRecord], limit: int | None = None) -> Sequence[UsageRecord]:
     """Return the newest `limit` records in ascending order."""
     found = sorted(records, key=lambda record: (record.first, record.key))
     return found if limit is None else found[max(0, len(found) - limit) :]
@@ -210,7 +210,7 @@ def in_order(records: Iterable[UsageRecord], limit: int | None = None) -> Sequen
 _TYPES = {OwnerErased.TYPE, PersonErasing.TYPE, SessionErased.TYPE, SpaceErased.TYPE}
 
 
-def usage_gone(record: FactRecord) -> UsageFilter | None:
+def find_erased_usage(record: FactRecord) -> UsageFilter | None:
     """Return which usage records must be erased because of a fact; None for most facts."""
     if record.value is None or record.headers.get("ce_type") not in _TYPES:
         return None

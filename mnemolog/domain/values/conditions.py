@@ -83,9 +83,9 @@ class Comparison:
 
     def holds(self, metadata: Mapping[str, Any]) -> bool:
         """Tell whether the metadata meets it."""
-        return self.met_by(value_at(metadata, self.key))
+        return self.is_met_by(value_at(metadata, self.key))
 
-    def met_by(self, found: object) -> bool:
+    def is_met_by(self, found: object) -> bool:
         """Tell whether a value of the key meets it."""
         how = self.how
         if self.spelling is not None and isinstance(found, Mapping):

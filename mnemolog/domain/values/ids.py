@@ -92,7 +92,7 @@ def make_id(at: int, slot: int, secret: bytes, n: int) -> str:
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
 
-def made_by(identifier: str, secret: bytes, n: int = 0) -> bool:
+def is_made_by(identifier: str, secret: bytes, n: int = 0) -> bool:
     """Tell whether an id is the n-th one that the command with this secret made, at any time."""
     return identifier[_TIME:] == make_id(0, slot_in(identifier), secret, n)[_TIME:]
 

@@ -97,15 +97,15 @@ class OutcomeRecord:
     meant: object = field(default=None, compare=False, repr=False)
 
 
-class _Valued(Protocol):
+class _HasValue(Protocol):
     @property
     def value(self) -> bytes | None: ...
 
 
-_Record = TypeVar("_Record", bound=_Valued)
+_Record = TypeVar("_Record", bound=_HasValue)
 
 
-def is_full_page(records: Sequence[_Valued], limit: int) -> bool:
+def is_full_page(records: Sequence[_HasValue], limit: int) -> bool:
     """Tell whether a read of a log ended at its limit or at `READ_BYTES`, so that there may be more."""
     return len(records) >= limit or sum(len(record.value or b"") for record in records) >= READ_BYTES
 

@@ -35,12 +35,12 @@ Id = Annotated[str, Field(min_length=1, max_length=ID_LIMIT)]
 """An id made by mnemolog. One in a wrong format is not an error: nothing has this id."""
 
 
-def _an_instant(text: str) -> str:
+def _check_instant(text: str) -> str:
     from_text(text)
     return text
 
 
-Instant = Annotated[str, Field(max_length=40), AfterValidator(_an_instant)]
+Instant = Annotated[str, Field(max_length=40), AfterValidator(_check_instant)]
 """An ISO-8601 time, stored as it was given; without a time zone it is UTC."""
 
 

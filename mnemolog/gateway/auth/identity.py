@@ -17,7 +17,7 @@ _LABEL = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _HOST = re.compile(r"(?P<name>\[[^\[\]]*\]|[^:\[\]]*)(?::[0-9]*)?")
 
 
-def asked_tenant(client: ClientRow, host: str) -> str | None:
+def resolve_token_tenant(client: ClientRow, host: str) -> str | None:
     """Return the tenant that a token request is for, or None if the host names no tenant of this client."""
     own, zone = client["tenant"], client["identity_zone"]
     if zone is None:

@@ -22,7 +22,7 @@ from mnemolog.domain.ports.queries import ClientRow
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway import parsing
 from mnemolog.gateway.auth import authentication
-from mnemolog.gateway.auth.identity import asked_tenant
+from mnemolog.gateway.auth.identity import resolve_token_tenant
 from mnemolog.gateway.call import Call, Gateway
 from mnemolog.gateway.responses import answer
 from mnemolog.service.errors import ServiceError
@@ -54,7 +54,7 @@ async def token(call: Call) -> Response:
     if grant != "client_credentials":
         return _refuse("unsupported_grant_type", "the only grant type is client_credentials")
     if call.gateway.settings.no_auth:
-        return answer(_for_nobody(call.gateway), headers=_UNCACHED)
+        return answer(_issue_anonymous_token(call.gateway), headers=_UNCACHED)
     try:
         return await _grant_token(call, form)
     except Unavailable:
@@ -67,7 +67,7 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
         if client is None:
             continue
         hosts = call.request.headers.getlist("host")
-        tenant = asked_tenant(client, hosts[0] if hosts else "") if len(hosts) <= 1 else None
+        tenant = resolve_token_tenant(client, hosts[0] if hosts else "") if len(hosts) <= 1 else None
         if tenant is None:
             return _refuse(
                 "invalid_client", "the host of this request names no tenant that this client may act for", 401
@@ -110,7 +110,7 @@ async def authenticate_client(gateway: Gateway, credentials: ClientCredentials) 
     )
 
 
-def _for_nobody(gateway: Gateway) -> dict[str, object]:
+def _issue_anonymous_token(gateway: Gateway) -> dict[str, object]:
     """Return a fixed token while authentication is off, so that clients with credentials work unchanged."""
     return {"access_token": "no-auth", "token_type": "bearer", "expires_in": gateway.settings.token_seconds}
 

@@ -56,7 +56,7 @@ class Provider(Protocol):
         """Return the URL of the page where people sign in. Raises Unavailable."""
         ...
 
-    async def way_out(self) -> str | None:
+    async def find_logout_url(self) -> str | None:
         """Return the URL of the page where people sign out there, or None if none is known. Never raises."""
         ...
 

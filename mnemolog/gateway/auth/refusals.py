@@ -22,7 +22,7 @@ _REASONS = 3
 _OTHERS = "others"
 
 
-class Refusals:
+class RefusalLog:
     """Counts the credentials that this process has refused since the last line."""
 
     def __init__(self, pause: float = _PAUSE) -> None:
@@ -37,13 +37,13 @@ class Refusals:
         address = request.client.host if request.client else "an unknown address"
         if self._waiting is None:
             _log.warning("a credential from %s was refused%s", address, f": {why}" if why else "")
-            self._waiting = asyncio.get_running_loop().call_later(self._pause, self._tell)
+            self._waiting = asyncio.get_running_loop().call_later(self._pause, self._log_summary)
             return
         self._counts[address if address in self._counts or len(self._counts) < _MOST else _OTHERS] += 1
         if why and len(self._reasons) < _REASONS:
             self._reasons[why] = None
 
-    def _tell(self) -> None:
+    def _log_summary(self) -> None:
         self._waiting = None
         if not self._counts:
             return

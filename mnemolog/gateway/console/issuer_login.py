@@ -46,7 +46,7 @@ _UNKNOWN = (
 )
 
 
-class Spent:
+class SpentIds:
     """Ids that are not accepted again by this process, until they would have expired anyway."""
 
     _most = 10_000
@@ -65,7 +65,7 @@ class Spent:
         return identifier in self._ends
 
 
-class Begun(NamedTuple):
+class PendingLogin(NamedTuple):
     """A sign-in that has begun: where to send the browser, and the cookie that it needs to finish."""
 
     url: str
@@ -79,7 +79,7 @@ class IssuerLogin:
         """Sign with a key that is made from the face's."""
         self._gateway = gateway
         self._key = hmac.digest(gateway.settings.token_key, b"mnemolog console sign-in", "sha256")
-        self._spent = Spent()
+        self._spent = SpentIds()
 
     def _parts(self) -> tuple[oidc.Issuer, oidc.Provider]:
         issuer = self._gateway.issuer
@@ -88,7 +88,7 @@ class IssuerLogin:
             raise Problem(Reason.NOT_FOUND, detail)
         return issuer, issuer.provider
 
-    async def begin(self, page: Any, origin: str | None) -> Begun:
+    async def begin(self, page: Any, origin: str | None) -> PendingLogin:
         """Begin for the console at the URL `page`, which the browser knows best. Raises Problem."""
         issuer, provider = self._parts()
         found = _PAGE.fullmatch(page) if isinstance(page, str) else None
@@ -113,7 +113,7 @@ class IssuerLogin:
             "code_challenge_method": "S256",
         }
         cookie = jwt.encode({"state": state, "page": page, "began": self._now()}, self._key, _ALGORITHM)
-        return Begun(f"{address}{'&' if '?' in address else '?'}{urlencode(asked)}", cookie)
+        return PendingLogin(f"{address}{'&' if '?' in address else '?'}{urlencode(asked)}", cookie)
 
     async def finish(self, cookie: str, state: str, code: str, sender: str | None) -> Principal:
         """Return who has signed in. `sender` is the issuer that the answer names, if it names one. Raises Problem."""

@@ -31,7 +31,7 @@ def _batch(shape: Shape[Any]) -> dict[str, Any]:
     return {"type": "object", "properties": {"events": events}, "required": ["events"], "$defs": definitions}
 
 
-def _change_of_one() -> dict[str, Any]:
+def _make_event_change_schema() -> dict[str, Any]:
     schema = schema_of(datarobot_events.EVENT_CHANGE)
     for name in ("sequenceId", "createdAt"):
         del schema["properties"][name]
@@ -260,7 +260,7 @@ DATAROBOT = (
         summary="Change an event, if it still has this createdAt",
         entrance="token",
         effect="write",
-        body=_change_of_one(),
+        body=_make_event_change_schema(),
         example={"body": {"content": "Hello, Ada"}},
         answer="Event",
         parameters=(Parameter("createdAt", "the event's token; without it the last writer wins", _TEXT),),

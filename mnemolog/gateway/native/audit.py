@@ -15,7 +15,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from starlette.responses import Response, StreamingResponse
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.audit import AuditQuestion, Audits, NotAsked, OnProgress, ignore_progress
+from mnemolog.domain.ports.audit import AuditQuestion, Audits, InvalidQuestion, OnProgress, ignore_progress
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.outcomes import Reason
@@ -63,8 +63,8 @@ async def show_history(call: Call) -> Response:
     """Return the changes to a stream, to an owner's streams, or by a command."""
     question = _question(call)
 
-    async def find(audits: Audits, told: OnProgress) -> Json:
-        found = await audits.history(question, told)
+    async def find(audits: Audits, on_progress: OnProgress) -> Json:
+        found = await audits.history(question, on_progress)
         _record_usage(call, question, len(found["entries"]))
         return found
 
@@ -79,8 +79,8 @@ async def show_state(call: Call) -> Response:
         raise invalid(message, "query", "asOf")
     question = _question(call)
 
-    async def find(audits: Audits, told: OnProgress) -> Json:
-        found = await audits.state(question, as_of, told)
+    async def find(audits: Audits, on_progress: OnProgress) -> Json:
+        found = await audits.state(question, as_of, on_progress)
         _record_usage(call, question, len(found["rows"]))
         return found
 
@@ -92,8 +92,8 @@ async def search_past(call: Call) -> Response:
     asked = take(PAST_SEARCH, await parsing.parse_body(call))
     scope = Scope(call.principal.tenant, asked.agent, asked.invoker)
 
-    async def find(audits: Audits, told: OnProgress) -> Json:
-        found = await audits.search(scope, asked.query, asked.threshold, asked.top, asked.as_of, told)
+    async def find(audits: Audits, on_progress: OnProgress) -> Json:
+        found = await audits.search(scope, asked.query, asked.threshold, asked.top, asked.as_of, on_progress)
         call.record_usage("audit", len(found["value"]), agent=asked.agent, invoker=asked.invoker, query=asked.query)
         return found
 
@@ -117,7 +117,7 @@ async def show_usage(call: Call) -> Response:
     )
     total, records = await call.gateway.usage(wanted, USAGE_LIMIT if limit is None else limit)
     call.record_usage("audit", len(records), agent=wanted.agent, invoker=wanted.invoker, stream=wanted.stream)
-    return answer({"records": [record.plain() for record in records], "total": total})
+    return answer({"records": [record.to_json() for record in records], "total": total})
 
 
 def _question(call: Call) -> AuditQuestion:
@@ -150,7 +150,7 @@ async def _run_audit(call: Call, find: Find) -> Response:
         return StreamingResponse(_stream_progress(audits, find), media_type=LINES)
     try:
         return answer(await find(audits, ignore_progress))
-    except NotAsked as error:
+    except InvalidQuestion as error:
         raise Problem(Reason.INVALID, str(error)) from None
 
 
@@ -171,7 +171,7 @@ async def _stream_progress(audits: Audits, find: Find) -> AsyncIterator[bytes]:
             yield canonical_json.dumps(line) + b"\n"
         try:
             last = {"result": finding.result()}
-        except NotAsked as error:
+        except InvalidQuestion as error:
             last = {"error": {"code": "400", "message": str(error)}}
         yield canonical_json.dumps(last) + b"\n"
     finally:

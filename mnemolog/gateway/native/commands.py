@@ -22,7 +22,7 @@ from mnemolog.domain import cloud_event
 from mnemolog.domain.aggregates import learning, memory, message, policy, retirement, session_commands, space, undo
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.queries import Published
+from mnemolog.domain.ports.queries import PublishResult
 from mnemolog.domain.values import topics
 from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.domain.values.ids import command_id
@@ -45,7 +45,7 @@ async def publish(call: Call) -> Response:
     batch = _is_batch(call)
     documents = await _documents(call, batch=batch)
     envelopes = [await _envelope(call, document, index if batch else None) for index, document in enumerate(documents)]
-    wait = _wanted_wait(call)
+    wait = _parse_preferred_wait(call)
     if wait:
         call.headers["preference-applied"] = f"wait={wait:g}"
     try:
@@ -137,7 +137,7 @@ async def _authorize(call: Call, command: Command) -> None:
         call.principal.require_right("person", "program")
 
 
-def _wanted_wait(call: Call) -> float:
+def _parse_preferred_wait(call: Call) -> float:
     """Return the seconds to wait for outcomes: as `Prefer` says (RFC 7240 §4.3), up to the write wait; 0 without it."""
     found = _WAIT.search(",".join(call.request.headers.getlist("prefer")))
     if found is None:
@@ -146,7 +146,7 @@ def _wanted_wait(call: Call) -> float:
     return most if found[1] is None else min(float(found[1]), most)
 
 
-def _receipt(document: Any, envelope: Envelope, published: Published) -> dict[str, Any]:
+def _receipt(document: Any, envelope: Envelope, published: PublishResult) -> dict[str, Any]:
     found = {
         "id": document["id"],
         "command": envelope.id,

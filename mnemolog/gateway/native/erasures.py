@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from mnemolog.domain.aggregates.maintenance import CompleteExtraction, ExtractedTarget
 from mnemolog.domain.ports.retention import Category
-from mnemolog.domain.ports.usage import UsageFilter, ended_before
+from mnemolog.domain.ports.usage import UsageFilter, get_hour_start
 from mnemolog.domain.values.schema import dump_given, nonempty
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.gateway import parsing
@@ -44,11 +44,11 @@ async def preview(call: Call) -> Response:
     for category, field in _CATEGORIES:
         days = wanted.get(field, known[field])
         cutoff = None if days is None else max(0, now - days * DAY)
-        counts[category] = 0 if cutoff is None else await call.ports.queries.older(tenant, category, cutoff)
+        counts[category] = 0 if cutoff is None else await call.ports.queries.count_older(tenant, category, cutoff)
     days = wanted.get("usage_log_days", known["usage_log_days"])
     counts["usageLogs"] = 0
     if days is not None and call.gateway.usage is not None:
-        old = UsageFilter(tenant, before=min(max(0, now - days * DAY), ended_before(now)))
+        old = UsageFilter(tenant, before=min(max(0, now - days * DAY), get_hour_start(now)))
         counts["usageLogs"], _ = await call.gateway.usage(old, 1)
     call.record_usage("count", sum(count for count in counts.values() if isinstance(count, int)))
     return answer(counts)

@@ -17,8 +17,8 @@ from starlette.responses import Response, StreamingResponse
 
 from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.audit import NotAsked
-from mnemolog.domain.ports.changes import GONE, ChangeFilter, Changes, ToldChange
+from mnemolog.domain.ports.audit import InvalidQuestion
+from mnemolog.domain.ports.changes import GONE, ChangeFilter, Changes, FeedItem
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json
@@ -58,7 +58,7 @@ async def show_changes(call: Call) -> Response:
         if after is not None:
             return answer(await _read_since(call, changes, wanted, after, limit))
         page = await changes.page(wanted, before, limit)
-    except NotAsked as error:
+    except InvalidQuestion as error:
         raise Problem(Reason.INVALID, str(error)) from None
     call.record_usage("audit", len(page.entries))
     return answer({"entries": page.entries, "next": page.before, "latest": page.after})
@@ -78,7 +78,7 @@ async def _read_since(call: Call, changes: Changes, wanted: ChangeFilter, after:
     return {"entries": entries, "next": None, "latest": after}
 
 
-async def _events(following: AsyncGenerator[ToldChange, None], told: ToldChange) -> AsyncIterator[bytes]:
+async def _events(following: AsyncGenerator[FeedItem, None], told: FeedItem) -> AsyncIterator[bytes]:
     """Yield server-sent events, and comments during pauses to keep the connection open."""
     clock = asyncio.get_running_loop().time
     ends, said, at = clock() + LIVE, clock(), ""

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from starlette.responses import Response
 
-from mnemolog.domain.ports.audit import NotAsked
+from mnemolog.domain.ports.audit import InvalidQuestion
 from mnemolog.domain.ports.oversight import Oversight
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.values.outcomes import Reason
@@ -30,7 +30,7 @@ async def show_overview(call: Call) -> Response:
     """Return the server's state, the amount of the tenant's data, and what the next sweep will delete."""
     oversight, tenant, queries = _oversight(call), call.principal.tenant, call.ports.queries
     reasons = await call.ports.ready()
-    behind = call.ports.search.behind()
+    behind = call.ports.search.explain_lag()
     checks = [
         _check("log", reasons.get("log"), "writes and reads are answered"),
         _check("search", reasons.get("search"), "searches are answered", behind),
@@ -59,7 +59,7 @@ async def show_erasures(call: Call) -> Response:
     oversight, tenant = _oversight(call), call.principal.tenant
     try:
         page = await oversight.erasures(tenant, before, limit)
-    except NotAsked as error:
+    except InvalidQuestion as error:
         raise Problem(Reason.INVALID, str(error)) from None
     waiting = await oversight.count_hidden(tenant) if before is None else []
     call.record_usage("audit", len(page.items))
@@ -68,15 +68,15 @@ async def show_erasures(call: Call) -> Response:
 
 async def show_erasure(call: Call) -> Response:
     """Return the progress of an erasure."""
-    return _about_erasure(call, await _oversight(call).erasure(call.principal.tenant, call.request.path_params["id"]))
+    return _show_erasure(call, await _oversight(call).erasure(call.principal.tenant, call.request.path_params["id"]))
 
 
 async def show_receipt(call: Call) -> Response:
     """Return the signed proof of an erasure."""
-    return _about_erasure(call, await _oversight(call).receipt(call.principal.tenant, call.request.path_params["id"]))
+    return _show_erasure(call, await _oversight(call).receipt(call.principal.tenant, call.request.path_params["id"]))
 
 
-def _about_erasure(call: Call, found: Json | None) -> Response:
+def _show_erasure(call: Call, found: Json | None) -> Response:
     if found is None:
         raise not_found_error(_ERASURE)
     call.record_usage("audit", 1)

@@ -21,8 +21,8 @@ from mnemolog.domain.aggregates.person import PersonErasing
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.owner import ErasedBelow, OwnerErased, is_visible
 from mnemolog.domain.erasure.ranges import Erased
-from mnemolog.domain.ports.audit import NotAsked
-from mnemolog.domain.ports.changes import GONE, ChangeFilter, ChangesPage, ToldChange
+from mnemolog.domain.ports.audit import InvalidQuestion
+from mnemolog.domain.ports.changes import GONE, ChangeFilter, ChangesPage, FeedItem
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values import fact_lists
 from mnemolog.domain.values.fact import Fact
@@ -57,12 +57,12 @@ class _ByStream(Protocol):
     async def stream(self, name: str) -> Sequence[FactRecord]: ...
 
 
-class _Found(NamedTuple):
+class _FoundChange(NamedTuple):
     entry: HistoryEntry
     owner: _Owner
 
-    def plain(self) -> Json:
-        return {**self.entry.plain(), "agentID": self.owner[0], "invokerID": self.owner[1]}
+    def to_json(self) -> Json:
+        return {**self.entry.to_json(), "agentID": self.owner[0], "invokerID": self.owner[1]}
 
     def fits(self, wanted: ChangeFilter) -> bool:
         if wanted.kinds and self.entry.what not in wanted.kinds:
@@ -92,7 +92,7 @@ class LogChanges:
             entries = await _render_entries(log, [one.item for one in found])
         return ChangesPage(entries, cursor(left) if any(left) else None, cursor(ends))
 
-    async def follow(self, wanted: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[ToldChange, None]:
+    async def follow(self, wanted: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[FeedItem, None]:
         """Yield changes, oldest first within each partition."""
         at = (
             await read_view_offsets(self._store, self._partitions)
@@ -103,7 +103,7 @@ class LogChanges:
             for partition, place in enumerate(at):
                 if place > await log.end(partition):
                     message = "this cursor lies behind the end of the log: it is of another one; begin without it"
-                    raise NotAsked(message)
+                    raise InvalidQuestion(message)
             while True:
                 idle = True
                 for partition, end in enumerate(await read_view_offsets(self._store, self._partitions)):
@@ -116,11 +116,11 @@ class LogChanges:
                             if time.monotonic() - looked > _FRESH:
                                 break  # the reader was slow, and something may have been hidden since: check again
                             at[partition], idle = one.offset + 1, False
-                            yield ToldChange(cursor(at), entry)
+                            yield FeedItem(cursor(at), entry)
                         else:
                             at[partition] = read_until
                 if idle or not live:
-                    yield ToldChange(cursor(at), None)
+                    yield FeedItem(cursor(at), None)
                     if not live:
                         return
                     await asyncio.sleep(_LOOK)
@@ -138,7 +138,7 @@ class LogChanges:
 
     async def _readable(
         self, partition: int, records: Sequence[FactRecord], wanted: ChangeFilter, *, erasures: bool = False
-    ) -> Sequence[AtOffset[_Found]]:
+    ) -> Sequence[AtOffset[_FoundChange]]:
         """Return the wanted changes among these records, in order, with the content that can still be read.
 
         With `erasures`, erasures are always included.
@@ -153,7 +153,7 @@ class LogChanges:
         entries = {(one.stream, one.version): one for one in history(told) if one.erased is None}
         found = []
         for fact, owner in zip(facts, owners, strict=True):
-            one = _Found(entries.get((fact.stream, fact.version)) or _make_erased_entry(fact), owner or _NOBODY)
+            one = _FoundChange(entries.get((fact.stream, fact.version)) or _make_erased_entry(fact), owner or _NOBODY)
             if one.fits(wanted) or (erasures and one.entry.took):
                 found.append(AtOffset(fact.offset, fact.time, one))
         return found
@@ -213,7 +213,7 @@ def _make_erased_entry(fact: Fact) -> HistoryEntry:
     return HistoryEntry(*at, str(fact.source), fact.time, None, fact.command)
 
 
-async def _render_entries(log: Facts, found: Sequence[_Found]) -> Sequence[Json]:
+async def _render_entries(log: Facts, found: Sequence[_FoundChange]) -> Sequence[Json]:
     """Return entries as JSON. For changed memories, add the earlier value if the log can find it quickly."""
     known: dict[str, Mapping[int, HistoryEntry]] = {}
     told = []
@@ -224,5 +224,5 @@ async def _render_entries(log: Facts, found: Sequence[_Found]) -> Sequence[Json]
                 records = [record for record in await log.stream(entry.stream) if record.value is not None]
                 known[entry.stream] = {each.version: each for each in history(records) if each.erased is None}
             entry = known[entry.stream].get(entry.version, entry)
-        told.append(one._replace(entry=entry).plain())
+        told.append(one._replace(entry=entry).to_json())
     return told

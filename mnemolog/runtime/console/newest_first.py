@@ -12,7 +12,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from mnemolog.audit.fact_index import read_at
 from mnemolog.audit.log_reader import Facts
-from mnemolog.domain.ports.audit import NotAsked
+from mnemolog.domain.ports.audit import InvalidQuestion
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values import fact_lists
 from mnemolog.domain.values.records import FactRecord
@@ -41,13 +41,13 @@ def cursor(places: Sequence[int]) -> str:
 
 
 def places_of(text: str, partitions: int) -> list[int]:
-    """Parse a cursor. Raises NotAsked if it is invalid."""
+    """Parse a cursor. Raises InvalidQuestion if it is invalid."""
     if text == "start":
         return [0] * partitions
     places = [int(part) for part in text.split(".")] if _CURSOR.fullmatch(text) else []
     if len(places) != partitions:
         message = "a cursor must be one that an earlier answer named"
-        raise NotAsked(message)
+        raise InvalidQuestion(message)
     return places
 
 
@@ -68,7 +68,7 @@ async def newest_first(
 ) -> tuple[list[AtOffset[_T]], list[int]]:
     """Return the newest items before these places, and the places where the next page begins."""
     first = limit // len(places) + 1
-    parts = [_Backwards(log, store, tenant, partition, at, take, first) for partition, at in enumerate(places)]
+    parts = [_ReverseReader(log, store, tenant, partition, at, take, first) for partition, at in enumerate(places)]
     found: list[AtOffset[_T]] = []
     while len(found) < limit:
         while (unknown := [part for part in parts if part.unknown]) and sum(part.looked for part in parts) < _MOST:
@@ -82,7 +82,7 @@ async def newest_first(
     return found, [part.below for part in parts]
 
 
-class _Backwards(Generic[_T]):
+class _ReverseReader(Generic[_T]):
     """One partition. `found` has the items that were not returned yet, newest first."""
 
     def __init__(

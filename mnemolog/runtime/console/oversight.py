@@ -6,7 +6,7 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 
 from mnemolog.domain.aggregates.access import Right, client_rights, token_rights
-from mnemolog.domain.ports.audit import NotAsked
+from mnemolog.domain.ports.audit import InvalidQuestion
 from mnemolog.domain.ports.oversight import ErasuresPage
 from mnemolog.domain.ports.retention import Category
 from mnemolog.domain.ports.storage import Row, Store
@@ -20,7 +20,7 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.views import keys
 from mnemolog.runtime.console.receipts import ErasureReceipts
-from mnemolog.runtime.settings.nightly import Nightly
+from mnemolog.runtime.settings.nightly import NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.person_erasure import ErasablePeople
 
@@ -129,21 +129,21 @@ class StoreOversight:
 
     async def sweep(self, tenant: str) -> Json:
         """Return the time of the next sweep, and what it will delete."""
-        at = Nightly(self._settings.retention_at, self._settings.retention_zone).last(self._clock() + DAY)
+        at = NightlySchedule(self._settings.retention_at, self._settings.retention_zone).last(self._clock() + DAY)
         policy, counts = await self._queries.policy(tenant), dict[str, int]()
         kept: tuple[tuple[Category, int | None], ...] = (
             ("memories", policy["memory_days"]),
             ("messages", policy["message_days"]),
         )
         for what, days in kept:
-            counts[what] = 0 if days is None else await self._due.older(tenant, what, max(0, at - days * DAY))
+            counts[what] = 0 if days is None else await self._due.count_older(tenant, what, max(0, at - days * DAY))
         return {"at": to_text(at), **counts}
 
 
 def _parse_cursor(tenant: str, cursor: str) -> tuple[int, str]:
     if (found := _CURSOR.fullmatch(cursor)) is None:
         message = "a cursor must be one that an earlier answer named"
-        raise NotAsked(message)
+        raise InvalidQuestion(message)
     return int(found[1]), keys.erasure(tenant, found[2])
 
 

@@ -7,7 +7,7 @@
 
 All this must be done within the write wait, so nothing waits for ever if a server is down.
 
-`Visible` waits for the checkpoint: it polls the store once for all who wait for the same partition.
+`CheckpointPoller` waits for the checkpoint: it polls the store once for all who wait for the same partition.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 
 from mnemolog.domain.codec import Encode, Envelope, encode_command
-from mnemolog.domain.ports.queries import Published
+from mnemolog.domain.ports.queries import PublishResult
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
@@ -35,7 +35,7 @@ _LONGEST_PAUSE = 0.01
 _AWAY_PAUSE = 0.1
 
 
-class Visible:
+class CheckpointPoller:
     """Polls the checkpoints of partitions, but only while somebody waits for them."""
 
     def __init__(self, store: Store) -> None:
@@ -107,7 +107,7 @@ class KafkaCommands:
         self._partitions = cluster.partitions
         self._log = log
         self._outcomes = Outcomes(cluster, self._read_first_checkpoint)
-        self._visible = Visible(store)
+        self._visible = CheckpointPoller(store)
         self._first_checkpoints: dict[int, asyncio.Task[None]] = {}
         self._write_wait = write_wait
         self._encode = encode
@@ -124,9 +124,9 @@ class KafkaCommands:
         await asyncio.gather(*self._first_checkpoints.values(), return_exceptions=True)
         await self._visible.stop()
 
-    def trouble(self) -> str | None:
+    def check_health(self) -> str | None:
         """Return what is wrong with Kafka now, or None."""
-        return self._outcomes.trouble()
+        return self._outcomes.check_health()
 
     async def submit(self, envelope: Envelope) -> Outcome:
         """Publish a command and return its outcome once reads show it. Raises Unavailable."""
@@ -143,7 +143,7 @@ class KafkaCommands:
             raise Unavailable(message) from None
         return outcome
 
-    async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[Published]:
+    async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
         """Append commands; return their places, and the outcomes that reads show within `wait` seconds."""
         placed = [partition_of(envelope.slot, self._partitions) for envelope in envelopes]
         with ExitStack() as listening:
@@ -157,9 +157,9 @@ class KafkaCommands:
                 message = "the commands were not taken in time; sending them again with the same ids is safe"
                 raise Unavailable(message) from None
             for one, offset in zip(awaited, offsets, strict=True):
-                one.sent(offset)
+                one.set_offset(offset)
             outcomes = await self._await_visible(placed, awaited, wait)
-        return [Published(*one) for one in zip(placed, offsets, outcomes, strict=True)]
+        return [PublishResult(*one) for one in zip(placed, offsets, outcomes, strict=True)]
 
     def _read_first_checkpoint(self, partition: int) -> None:
         """Let the store see that a partition is in use: until then, it takes a lost one for an empty one."""
@@ -203,7 +203,7 @@ class KafkaCommands:
         await self._outcomes.wait_until_listening()
         with self._outcomes.expect_outcome(record.headers["ce_id"]) as awaited:
             (offset,) = await self._append_with_retry(partition, [record])
-            awaited.sent(offset)
+            awaited.set_offset(offset)
             return await awaited.outcome()
 
     async def _append_with_retry(self, partition: int, records: Sequence[CommandRecord]) -> Sequence[int]:

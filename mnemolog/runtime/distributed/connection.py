@@ -79,12 +79,12 @@ class Connections:
         """Return the offset after a partition's last fact. Raises Unavailable."""
         return await self._log.end(partition)
 
-    async def trouble(self) -> dict[str, str]:
+    async def check_health(self) -> dict[str, str]:
         """Return the servers that prevent correct answers now, each with a reason."""
         if not self.connected:
             return {"kafka": self._waits}
         reasons = {}
-        if said := self.commands.trouble():
+        if said := self.commands.check_health():
             reasons["kafka"] = said
         states = await asyncio.gather(*map(self._check_partition, range(self.partitions)))
         failures = [state for state in states if isinstance(state, str)]

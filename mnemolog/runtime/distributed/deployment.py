@@ -17,7 +17,7 @@ from mnemolog.runtime.distributed.clients import app_name, cluster, redis, redis
 from mnemolog.runtime.distributed.remains import find_remains
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import PartitionOutcome, PartitionProgress, progress
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
 from mnemolog.runtime.settings.settings import Settings
@@ -132,10 +132,14 @@ class KafkaDeployment:
 
     async def read_view_status(self) -> tuple[str, Sequence[PartitionProgress]]:
         """Return the live version of the views, and how far it is behind the log."""
-        from mnemolog.projections.redis_store.client import Wire
+        from mnemolog.projections.redis_store.client import RedisTransport
         from mnemolog.projections.redis_store.versions import RedisVersions
 
-        log, views, wire = KafkaLog(cluster(self._settings)), store(self._settings), Wire(redis(self._settings))
+        log, views, wire = (
+            KafkaLog(cluster(self._settings)),
+            store(self._settings),
+            RedisTransport(redis(self._settings)),
+        )
         try:
             await log.start()
             live = await RedisVersions(wire, app_name(self._settings)).live()
@@ -145,7 +149,7 @@ class KafkaDeployment:
             await views.close()
             await log.close()
 
-    async def rebuild_views(self, bar: Bar, jobs: int, *, accept: bool) -> int:
+    async def rebuild_views(self, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
         """Fill a new version beside the live one, then replace it without a pause."""
         from mnemolog.runtime.distributed.rebuild import rebuild
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import uvicorn
 
 from mnemolog.domain.ports.storage import Log, Store
-from mnemolog.gateway.middleware import Gate, MonitoringMiddleware
+from mnemolog.gateway.middleware import MonitoringMiddleware, ReadinessGate
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import Backend, build_services
@@ -27,14 +27,14 @@ from mnemolog.runtime.distributed.clients import cluster, store
 from mnemolog.runtime.distributed.connection import Connections
 from mnemolog.runtime.distributed.deployment import KafkaDeployment
 from mnemolog.runtime.http_app import build_app
-from mnemolog.runtime.http_server import announce, bind_socket, for_pages, http_server, told_when_ready
-from mnemolog.runtime.monitoring.instrumentation import Watch, WatchedSearch
+from mnemolog.runtime.http_server import allow_origins, announce, announce_search_ready, bind_socket, http_server
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation, WatchedSearch
 from mnemolog.runtime.monitoring.partitions import LocalRole, page
 from mnemolog.runtime.monitoring.tracing import create_tracing
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.auditor_key import receipt_key
 from mnemolog.runtime.retention.usage_log import UsageFlusher, recorder, show_usage
-from mnemolog.runtime.search.index_thread import IndexThread, kept_in
+from mnemolog.runtime.search.index_thread import IndexThread, make_lazy_index
 from mnemolog.runtime.search.model import LazyIndex, WaitingEmbedder
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import propose_each
@@ -60,7 +60,7 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
     """Print the address, then connect and serve at the same time. At the end, close everything in reverse order."""
     held = Connections(settings)
     held.signatory.ready()
-    watch = Watch(create_tracing("gateway"))
+    watch = Instrumentation(create_tracing("gateway"))
     token_key = _token_key(settings, folder)
     try:
         async with _index(settings, folder, watch) as index, _open_query_embedder(index.loading, settings) as asked:
@@ -72,11 +72,11 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                 index.wait_indexed,
                 wait=settings.search_wait,
                 partitions=held.partitions,
-                behind=index.behind,
+                behind=index.explain_lag,
             )
 
             async def ready() -> Mapping[str, str]:
-                return await held.trouble() or index.trouble()  # that waits for the same servers
+                return await held.check_health() or index.check_health()  # that waits for the same servers
 
             where = KafkaDeployment(settings)
             counted = recorder(settings, now, secrets.token_bytes)
@@ -111,9 +111,11 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                 metrics=render_metrics,
             )
             flushing = None if counted is None else UsageFlusher(counted, where.usage)
-            server = http_server(for_pages(MonitoringMiddleware(Gate(app, lambda: held.connected), watch), settings))
+            server = http_server(
+                allow_origins(MonitoringMiddleware(ReadinessGate(app, lambda: held.connected), watch), settings)
+            )
             announce(settings, listening, f"Kafka at {settings.kafka}")
-            with told_when_ready(index.trouble):
+            with announce_search_ready(index.check_health):
                 async with asyncio.TaskGroup() as group:
                     connecting = group.create_task(held.persist())
                     if flushing is not None:
@@ -127,7 +129,9 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
         watch.tracing.close()
 
 
-def _index(settings: Settings, folder: Folder, watch: Watch) -> AbstractAsyncContextManager[IndexThread | RemoteSearch]:
+def _index(
+    settings: Settings, folder: Folder, watch: Instrumentation
+) -> AbstractAsyncContextManager[IndexThread | RemoteSearch]:
     """Return the index to search: the Qdrant server that the workers fill, or this gateway's own."""
     if settings.qdrant:
         from mnemolog.runtime.distributed.qdrant import open_remote_search
@@ -147,7 +151,7 @@ async def _open_query_embedder(loading: LazyIndex, settings: Settings) -> AsyncI
 
 
 @asynccontextmanager
-async def _run_own_index(settings: Settings, folder: Folder, watch: Watch) -> AsyncIterator[IndexThread]:
+async def _run_own_index(settings: Settings, folder: Folder, watch: Instrumentation) -> AsyncIterator[IndexThread]:
     """Keep an index in this process, filled by a thread with its own clients."""
 
     @asynccontextmanager
@@ -160,7 +164,7 @@ async def _run_own_index(settings: Settings, folder: Folder, watch: Watch) -> As
             await views.close()
 
     index = IndexThread(
-        open_sources, kept_in(folder, settings), partitions=settings.partitions, watch=watch, begun=_expect
+        open_sources, make_lazy_index(folder, settings), partitions=settings.partitions, watch=watch, begun=_expect
     )
     index.start()
     try:

@@ -23,7 +23,7 @@ from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.topics import OUTCOMES
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
-from mnemolog.workers.log.kafka_records import Fetched, outcome_of
+from mnemolog.workers.log.kafka_records import FetchedRecord, outcome_of
 
 _log = logging.getLogger(__name__)
 _POLL = 10_000
@@ -33,7 +33,7 @@ _SILENT = 5.0
 
 
 class PendingOutcome:
-    """The future outcome of one command. `told` may be called before `sent`."""
+    """The future outcome of one command. `receive` may be called before `set_offset`."""
 
     def __init__(self) -> None:
         """Neither offset nor outcome is known yet."""
@@ -41,13 +41,13 @@ class PendingOutcome:
         self._offset: int | None = None
         self._early: list[Outcome] = []
 
-    def sent(self, offset: int) -> None:
+    def set_offset(self, offset: int) -> None:
         """Set the command's offset in its partition."""
         self._offset = offset
         for outcome in self._early:
-            self.told(outcome)
+            self.receive(outcome)
 
-    def told(self, outcome: Outcome) -> None:
+    def receive(self, outcome: Outcome) -> None:
         """Receive an outcome with this command's id."""
         if self._offset is None:
             self._early.append(outcome)
@@ -87,7 +87,7 @@ class Outcomes:
         """Wait until the consumer receives all outcomes of later commands."""
         await self._listening.wait()
 
-    def trouble(self) -> str | None:
+    def check_health(self) -> str | None:
         """Return what is wrong now, or None."""
         consumer = self._consumer
         if consumer is None or not self._listening.is_set():
@@ -150,11 +150,11 @@ class Outcomes:
             return
         for at, records in found.items():
             for record in records:
-                self._tell(record)
+                self._deliver(record)
             self._next[at] = records[-1].offset + 1
             self._on_decided(at.partition)
 
-    def _tell(self, record: Fetched) -> None:
+    def _deliver(self, record: FetchedRecord) -> None:
         several = self._awaited.get((record.key or b"").decode("utf-8", "replace"))
         if several is None:
             return
@@ -164,4 +164,4 @@ class Outcomes:
             _log.error("the outcome at offset %s cannot be read: %r", record.offset, error)
             return
         for one in list(several):
-            one.told(outcome)
+            one.receive(outcome)

@@ -22,9 +22,9 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.model_files import moves
 from mnemolog.projections.qdrant_index.client import Collection, connect, models_in
 from mnemolog.projections.qdrant_index.index import EXACT_UP_TO, QdrantVectors
-from mnemolog.projections.vectors.indexer import Indexer, Room
+from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.runtime.distributed.clients import app_name, store
-from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.process.threads import DetachedThread
@@ -96,7 +96,7 @@ def group(settings: Settings) -> str:
 
 @asynccontextmanager
 async def open_index_work(
-    watch: Watch, settings: Settings, log: Log, assignment: object
+    watch: Instrumentation, settings: Settings, log: Log, assignment: object
 ) -> AsyncIterator[Callable[[PartitionHealth], Awaitable[None]]]:
     """Provide the work of filling Qdrant: one model for all partitions of the process, on its own thread."""
     del assignment
@@ -110,7 +110,7 @@ async def open_index_work(
         async def create_indexer() -> Indexer:
             views.expect(partition, await log.end(partition))  # or a partition without facts would seem lost
             indexed = partial(watch.record_batch, "vectors", condition)
-            return Indexer(log, views, vectors, embedder, partition, Room(threads), indexed=indexed)
+            return Indexer(log, views, vectors, embedder, partition, EmbeddingBudget(threads), indexed=indexed)
 
         await index(create_indexer, views, condition, watch.metrics)
 
@@ -130,7 +130,7 @@ async def index(
         try:
             await _follow(await begun(), views, condition, metrics)
         except Unavailable as error:
-            condition.waits(str(error))
+            condition.report_blocked(str(error))
             _log.warning("partition %d: %s", condition.partition, error)
         await asyncio.sleep(_RETRY)
 
@@ -139,7 +139,7 @@ async def _follow(indexer: Indexer, views: Store, condition: PartitionHealth, me
     failed = 0
     while True:
         read = await indexer.step()
-        condition.works(indexer.offset)
+        condition.report_progress(indexer.offset)
         metrics.unembedded.inc(indexer.failed - failed)
         failed = indexer.failed
         if read:
@@ -167,11 +167,11 @@ class RemoteSearch:
         """Start loading the model."""
         DetachedThread(self.loading.load, "mnemolog-model").start()
 
-    def trouble(self) -> dict[str, str]:
+    def check_health(self) -> dict[str, str]:
         """Return what prevents searches now, for the gateway's health check."""
-        return self.loading.trouble()
+        return self.loading.check_health()
 
-    def behind(self) -> str:
+    def explain_lag(self) -> str:
         """Return why Qdrant cannot be used, or "". The gateway stays ready: all but search by meaning works."""
         return self._outage
 

@@ -11,20 +11,20 @@ from functools import partial
 
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.projections.rebuild import Rebuild, fill
-from mnemolog.projections.redis_store.client import Wire
+from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.redis_store.versions import RedisVersions
 from mnemolog.runtime.distributed.clients import app_name, cluster, redis
 from mnemolog.runtime.process import pool
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 
 
-async def rebuild(settings: Settings, bar: Bar, jobs: int, *, accept: bool) -> int:
+async def rebuild(settings: Settings, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
     """Fill the next version and make it the live one; return the exit code."""
     log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)
-    wire = Wire(client)
+    wire = RedisTransport(client)
     versions = RedisVersions(wire, app)
     try:
         await log.start()
@@ -35,8 +35,8 @@ async def rebuild(settings: Settings, bar: Bar, jobs: int, *, accept: bool) -> i
             versions,
             lambda version: RedisStore(client, app=app, version=version),
             settings.partitions,
-            bar.tell,
-            filling=partial(_side_by_side, settings, versions.rebuild, jobs, bar.tell) if shared else None,
+            bar.update,
+            filling=partial(_fill_in_parallel, settings, versions.rebuild, jobs, bar.update) if shared else None,
         )
         done = await made.run(accept=accept)
     finally:
@@ -51,15 +51,15 @@ async def rebuild(settings: Settings, bar: Bar, jobs: int, *, accept: bool) -> i
     return 0
 
 
-async def _side_by_side(settings: Settings, rebuild: str, jobs: int, told: OnProgress, version: str) -> None:
+async def _fill_in_parallel(settings: Settings, rebuild: str, jobs: int, on_progress: OnProgress, version: str) -> None:
     """Fill the partitions of a version in parallel processes."""
     each = [(settings, rebuild, version, number) for number in range(settings.partitions)]
-    with pool.processes(jobs, told) as several:
+    with pool.processes(jobs, on_progress) as several:
         async for _ in several.run(fill_in_process, each):
             pass
 
 
-def fill_in_process(settings: Settings, rebuild: str, version: str, partition: int, told: OnProgress) -> None:
+def fill_in_process(settings: Settings, rebuild: str, version: str, partition: int, on_progress: OnProgress) -> None:
     """Fill one partition of a version, in a process of a pool. It holds the lock, too: its parent may be killed."""
 
     async def fill_it() -> None:
@@ -67,8 +67,8 @@ def fill_in_process(settings: Settings, rebuild: str, version: str, partition: i
         views = RedisStore(client, app=app, version=version)
         try:
             await log.start()
-            async with RedisVersions(Wire(client), app, rebuild).lock_rebuild():
-                await fill(log, views, partition, told)
+            async with RedisVersions(RedisTransport(client), app, rebuild).lock_rebuild():
+                await fill(log, views, partition, on_progress)
         finally:
             await views.close()
             await log.close()

@@ -21,7 +21,7 @@ from mnemolog.domain.values.times import SECOND
 from mnemolog.domain.values.topics import COMMANDS, INBOX
 from mnemolog.runtime.distributed.clients import cluster, redis_files
 from mnemolog.runtime.distributed.connection import Connections
-from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.loop import RetentionPorts, build_retention_loop
 from mnemolog.runtime.retention.remains import redis
@@ -84,7 +84,7 @@ def _file(settings: Settings) -> Path:
 class RetainingRole:
     """The retention loop as a role of a worker process. A host calls `run`, and `stop` to end it."""
 
-    def __init__(self, settings: Settings, watch: Watch) -> None:
+    def __init__(self, settings: Settings, watch: Instrumentation) -> None:
         """Does not connect yet."""
         self._settings = settings
         self._held = Connections(settings)

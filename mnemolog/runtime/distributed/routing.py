@@ -13,7 +13,7 @@ from mnemolog.domain.values.topics import INBOX
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.distributed.clients import cluster
 from mnemolog.runtime.distributed.role import MonitoredWork, WorkerRole
-from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import has_inbox
@@ -27,7 +27,7 @@ _LOOK = 10.0
 class RouterRole(WorkerRole):
     """A role that starts once its topic exists."""
 
-    def __init__(self, settings: Settings, watch: Watch) -> None:
+    def __init__(self, settings: Settings, watch: Instrumentation) -> None:
         """Does not connect yet."""
         super().__init__(settings, "router", INBOX, partial(_open_work, watch))
         self._stopping = asyncio.Event()
@@ -64,7 +64,7 @@ class RouterRole(WorkerRole):
 
 
 @asynccontextmanager
-async def _open_work(watch: Watch, settings: Settings, *_: object) -> AsyncIterator[MonitoredWork]:
+async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> AsyncIterator[MonitoredWork]:
     where, encode = cluster(settings).for_followers(), Signatory(settings).encode
 
     async def work(condition: PartitionHealth) -> None:
@@ -72,13 +72,13 @@ async def _open_work(watch: Watch, settings: Settings, *_: object) -> AsyncItera
             try:
                 async with open_router(where, condition.partition, settings.rules(), encode) as router:
                     while True:
-                        condition.works(router.position)
+                        condition.report_progress(router.position)
                         refused = router.refused
                         records = await router.step()
                         condition.report_caught_up(records[-1].time if records else None)
                         watch.metrics.dead_letters.inc(router.refused - refused)
             except Unavailable as error:
-                condition.waits(str(error))
+                condition.report_blocked(str(error))
                 _log.warning("%s", error)
                 await asyncio.sleep(_RETRY)
 

@@ -22,7 +22,7 @@ from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.domain.values.topics import COMMANDS
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.distributed.role import MonitoredWork, WorkerRole
-from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.hosting.assignment import Assignment, Handover
@@ -53,7 +53,7 @@ _SETTLE_SECONDS = 60.0
 """Seconds after which a quiet partition is checked once for the end of a publisher's transaction."""
 
 
-def create_role(settings: Settings, watch: Watch) -> WorkerRole:
+def create_role(settings: Settings, watch: Instrumentation) -> WorkerRole:
     """Return the role, which does not connect yet."""
     snapshots = SnapshotFolder(settings.data / "snapshots", settings.topic_prefix)
     handover = Handover(snapshots.list_sizes, settings.handover_seconds)
@@ -65,12 +65,12 @@ async def _stand_by(sequencing: SequencerLoop, condition: PartitionHealth, assig
     partition = condition.partition
     while assignment.is_standby(partition):
         try:
-            condition.waits("catches up, while another sequencer still decides")
+            condition.report_blocked("catches up, while another sequencer still decides")
             if await sequencing.catch_up() <= _CAUGHT_UP:
                 assignment.report_caught_up(partition)
                 await asyncio.sleep(_STANDBY_PAUSE)
         except Unavailable as error:
-            condition.waits(str(error))
+            condition.report_blocked(str(error))
             _log.warning("partition %d: %s", partition, error)
             await asyncio.sleep(_RETRY)
 
@@ -92,16 +92,18 @@ async def sequence(
     while True:
         sequencing = create()
         try:
-            condition.waits("the partition is taken over, and its facts are replayed")
+            condition.report_blocked("the partition is taken over, and its facts are replayed")
             read = await sequencing.start()
             _log.info("partition %d: replayed %d facts after the snapshot", partition, read)
             await _decide(log, sequencing, condition, mark_seconds, encode)
         except Fenced:
-            condition.waits("another sequencer has taken the partition, or the broker has aborted our transaction")
+            condition.report_blocked(
+                "another sequencer has taken the partition, or the broker has aborted our transaction"
+            )
             _log.warning("partition %d: fenced; %s", partition, condition.trouble)
             await asyncio.sleep(_FENCED)
         except Unavailable as error:
-            condition.waits(str(error))
+            condition.report_blocked(str(error))
             _log.warning("partition %d: %s", partition, error)
             await asyncio.sleep(_RETRY)
         finally:
@@ -125,7 +127,7 @@ async def _decide(
         while not eraser.done():
             transaction = await sequencing.step()
             now = time.monotonic()
-            condition.works(sequencing.state.position.offset)
+            condition.report_progress(sequencing.state.position.offset)
             if now - saved > _SAVE_SECONDS:
                 sequencing.save()
                 saved = now
@@ -175,7 +177,7 @@ async def _erase(
 
 @asynccontextmanager
 async def _open_work(
-    watch: Watch, snapshots: SnapshotFolder, settings: Settings, log: Log, assignment: Assignment
+    watch: Instrumentation, snapshots: SnapshotFolder, settings: Settings, log: Log, assignment: Assignment
 ) -> AsyncIterator[MonitoredWork]:
     """Provide the work of sequencing. Each partition has its own snapshot file; if that is unavailable, work waits."""
     signatory = Signatory(settings)
@@ -204,7 +206,11 @@ async def _open_work(
 
 
 def _create_sequencing(
-    settings: Settings, log: Log, database: Callable[[], sqlite3.Connection], condition: PartitionHealth, watch: Watch
+    settings: Settings,
+    log: Log,
+    database: Callable[[], sqlite3.Connection],
+    condition: PartitionHealth,
+    watch: Instrumentation,
 ) -> SequencerLoop:
     rules = settings.rules()
     unsaved = partial(_log.warning, "the state of partition %d will be saved later: %s", condition.partition)

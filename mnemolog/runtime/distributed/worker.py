@@ -25,20 +25,20 @@ from mnemolog.runtime.distributed.clients import redis_files, store
 from mnemolog.runtime.distributed.retention import RetainingRole
 from mnemolog.runtime.distributed.role import MonitoredWork, WorkerRole
 from mnemolog.runtime.distributed.routing import RouterRole
-from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.monitoring.tracing import create_tracing
 from mnemolog.runtime.monitoring.worker_page import Health
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.hosting.assignment import Assignment
-from mnemolog.workers.hosting.faust_host import PATIENCE, Hosted, host
+from mnemolog.workers.hosting.faust_host import PATIENCE, WorkerService, host
 from mnemolog.workers.log.kafka import KafkaLog
 
 _log = logging.getLogger(__name__)
 _RETRY = 0.5
 
 
-async def project(log: Log, store: Store, condition: PartitionHealth, watch: Watch) -> None:
+async def project(log: Log, store: Store, condition: PartitionHealth, watch: Instrumentation) -> None:
     """Project a partition until cancelled. `step` waits at the end of the log, so this loop does not spin."""
     applied = partial(watch.record_batch, "projector", condition)
     projector = Projector(log, store, condition.partition, applied=applied)
@@ -46,16 +46,16 @@ async def project(log: Log, store: Store, condition: PartitionHealth, watch: Wat
         try:
             if not await projector.step():
                 condition.report_caught_up()
-            condition.works(projector.checkpoint.offset)
+            condition.report_progress(projector.checkpoint.offset)
         except Unavailable as error:
-            condition.waits(str(error))
+            condition.report_blocked(str(error))
             _log.warning("partition %d: %s", condition.partition, error)
             await asyncio.sleep(_RETRY)
 
 
 def run(settings: Settings, role: str) -> None:
     """Run one role, or all, until a signal or a failure. Never returns, but raises SystemExit."""
-    watch = Watch(create_tracing(role))
+    watch = Instrumentation(create_tracing(role))
     roles = {
         "sequencer": sequencing.create_role(settings, watch),
         "router": RouterRole(settings, watch),
@@ -74,7 +74,7 @@ def run(settings: Settings, role: str) -> None:
     if role in {"sequencer", "router", "retention", "extraction", "all"}:
         Signatory(settings).ready()
     chosen = list(roles.values()) if role == "all" else [roles[role]] if role in roles else []
-    hosted: list[Hosted] = [*chosen]
+    hosted: list[WorkerService] = [*chosen]
     if role in {"retention", "all"}:
         hosted.append(RetainingRole(settings, watch))
     if settings.extract_url and role in {"extraction", "all"}:
@@ -99,7 +99,7 @@ def _lock_snapshots(settings: Settings) -> SequencingLock:
 
 @asynccontextmanager
 async def _open_projection_work(
-    watch: Watch, settings: Settings, log: KafkaLog, assignment: Assignment
+    watch: Instrumentation, settings: Settings, log: KafkaLog, assignment: Assignment
 ) -> AsyncIterator[MonitoredWork]:
     """Provide the work of projecting into Redis."""
     del assignment

@@ -37,7 +37,7 @@ from mnemolog.runtime.deployment import open_audit_log, operator
 from mnemolog.runtime.operator import CommandRejected
 from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention.erasure_list import apply
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.sqlite import connect
@@ -75,8 +75,8 @@ def create_backup(settings: Settings, target: Path) -> tuple[BackupManifest, int
         message = f"{target} is there already; name a new folder, or a new file that ends with {TAR}"
         raise Unavailable(message)
     try:
-        with _working_folder(target.with_name(f"{target.name}.part"), "*.part") as work, Bar() as bar:
-            manifest, erasures = _write_backup(source, work, bar.tell)
+        with _working_folder(target.with_name(f"{target.name}.part"), "*.part") as work, ProgressBar() as bar:
+            manifest, erasures = _write_backup(source, work, bar.update)
             _move_into_place(work, target)
     except (OSError, sqlite3.OperationalError) as error:
         message = f"the backup {target} cannot be written: {error}"
@@ -198,11 +198,14 @@ def restore_backup(
         message = f"{target} is not empty: restore into a new folder, or move what is there away"
         raise Unavailable(message)
     try:
-        with _working_folder(target.with_name(f".{target.name}.restoring"), ".*.restoring") as work, Bar() as bar:
-            manifest = _unpack_backup(backup, work, bar.tell)
+        with (
+            _working_folder(target.with_name(f".{target.name}.restoring"), ".*.restoring") as work,
+            ProgressBar() as bar,
+        ):
+            manifest = _unpack_backup(backup, work, bar.update)
             if erasures is not None:
                 _check_list_is_newer(manifest, erasures, force=force)
-            done = asyncio.run(_apply_erasures(replace(settings, data=work), erasures, bar.tell, force=force))
+            done = asyncio.run(_apply_erasures(replace(settings, data=work), erasures, bar.update, force=force))
             _fsync_tree(work)
             with suppress(FileNotFoundError):
                 target.rmdir()

@@ -19,7 +19,7 @@ from mnemolog.runtime.embedded.remains import find_remains
 from mnemolog.runtime.embedded.views import fill_views, open_views
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import PartitionOutcome, PartitionProgress, progress
-from mnemolog.runtime.process.progress_bar import Bar
+from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
 from mnemolog.runtime.settings.settings import Settings
@@ -85,9 +85,12 @@ class DataFolder:
     def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:
         """Return the index, and those that migrations have made beside it."""
         from mnemolog.projections.edge_index.dump import EdgeDump
-        from mnemolog.projections.edge_index.migration import left_beside
+        from mnemolog.projections.edge_index.migration import list_pending_indexes
 
-        return [self.vectors, *(partial(EdgeDump, made) for made in left_beside(self._settings.data / "vectors"))]
+        return [
+            self.vectors,
+            *(partial(EdgeDump, made) for made in list_pending_indexes(self._settings.data / "vectors")),
+        ]
 
     @asynccontextmanager
     async def usage(self) -> AsyncIterator[Usage]:
@@ -141,7 +144,7 @@ class DataFolder:
             await views.close()
             await log.close()
 
-    async def rebuild_views(self, bar: Bar, jobs: int, *, accept: bool) -> int:
+    async def rebuild_views(self, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
         """Fill the views again in place. No server may run."""
         del jobs, accept
         folder = require_folder(self._settings)
@@ -149,7 +152,7 @@ class DataFolder:
             views = SqliteStore(folder.connection)
             try:
                 views.clear()
-                end = await fill_views(folder, views, bar.tell)
+                end = await fill_views(folder, views, bar.update)
             finally:
                 await views.close()
         sys.stdout.write(f"the views were filled again from {end} facts\n")

@@ -28,7 +28,7 @@ class LockWatch:
         self._woken = woken
         self._events = _watch_file(lock)
         self._end, self._ending = os.pipe() if self.works else (-1, -1)
-        self._thread = threading.Thread(target=self._run, name="mnemolog-knocking")
+        self._thread = threading.Thread(target=self._run, name="mnemolog-lock-watch")
 
     @property
     def works(self) -> bool:

@@ -95,13 +95,13 @@ def print_first_token(commands: Commands, url: str, tenant: str = DEFAULT) -> No
     )
     if sys.stdout.isatty():
         sys.stdout.write(
-            f"Paste it into another terminal; then this keeps a memory and finds it:\n\n  {_first_program()}\n\n"
+            f"Paste it into another terminal; then this keeps a memory and finds it:\n\n  {_format_first_program()}\n\n"
         )
     sys.stdout.write(f"The API is described at {url}/docs\n")
     sys.stdout.flush()
 
 
-def _first_program() -> str:
+def _format_first_program() -> str:
     """Return a shell command for the first program, with the Python that has this package installed."""
     python = Path(sys.executable)
     on_path = shutil.which("python")
@@ -116,7 +116,7 @@ def _first_program() -> str:
 
 
 @contextmanager
-def found_at(folder: Path, url: str) -> Iterator[None]:
+def publish_address(folder: Path, url: str) -> Iterator[None]:
     """Write the server's address into its folder, where other commands find it, until the server ends."""
     with FileLock(folder / _ADDRESS) as lock:
         lock.write_note(url)

@@ -1,6 +1,6 @@
 """Queue commands for the thread that decides them: users' commands first, then proposals of workers.
 
-Callers wait in their own event loops. `settle` and `tell` answer them from the deciding thread.
+Callers wait in their own event loops. `settle` and `fail_callers` answer them from the deciding thread.
 
 1. A round takes all waiting commands and some proposals. While users write, it takes only a few proposals, so that
    users do not wait long, but always some, so that due work is done.
@@ -36,7 +36,7 @@ class PendingCommand(NamedTuple):
     outcome: asyncio.Future[Outcome]
 
 
-def tell(several: Iterable[PendingCommand], what: str) -> None:
+def fail_callers(several: Iterable[PendingCommand], what: str) -> None:
     """Raise Unavailable with this text for all these callers."""
     futures = ((one.loop, future) for one in several for future in (one.appended, one.outcome) if future is not None)
     settle((loop, future, Unavailable(what)) for loop, future in futures)
@@ -63,7 +63,7 @@ def _resolve_futures(several: Iterable[Settled]) -> None:
             future.set_result(result)
 
 
-class Callers:
+class PendingCallers:
     """The callers whose commands are in the log, until they have their outcomes."""
 
     def __init__(self) -> None:
@@ -90,10 +90,10 @@ class Callers:
                 del self._waiting[record.key]
         settle(several)
 
-    def tell(self, what: str) -> None:
+    def fail_all(self, what: str) -> None:
         """Raise Unavailable with this text for all callers."""
         for waiting in self._waiting.values():
-            tell(waiting, what)
+            fail_callers(waiting, what)
         self._waiting.clear()
 
 
@@ -154,7 +154,7 @@ class Inbox:
             known = there
             time.sleep(_PAUSE)
 
-    def given_up(self) -> Iterator[PendingCommand]:
+    def take_all(self) -> Iterator[PendingCommand]:
         """Take out all proposals, while other threads may add more."""
         while self._proposals:
             yield self._proposals.popleft()

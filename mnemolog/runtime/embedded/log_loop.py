@@ -24,7 +24,7 @@ from concurrent import futures
 from functools import partial
 
 from mnemolog.domain.codec import Encode, Envelope, encode_command
-from mnemolog.domain.ports.queries import Published
+from mnemolog.domain.ports.queries import PublishResult
 from mnemolog.domain.values.errors import MnemologError, Unavailable, WriteRefused
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.records import FactRecord
@@ -35,13 +35,13 @@ from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.file_watcher import LockWatch
-from mnemolog.runtime.embedded.inbox import BESIDE, Callers, Inbox, PendingCommand, settle, tell
+from mnemolog.runtime.embedded.inbox import BESIDE, Inbox, PendingCallers, PendingCommand, fail_callers, settle
 from mnemolog.runtime.embedded.rewriting import NightlyRewrite
 from mnemolog.runtime.embedded.scrubbing import LONG, announce_wait, scrub_database
-from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.full_disk import DISK_ERRORS, left_to_the_next_start
+from mnemolog.runtime.process.full_disk import DISK_ERRORS, skip_if_disk_full
 from mnemolog.runtime.process.threads import join_thread
 from mnemolog.runtime.process.watermark import Watermark
 from mnemolog.runtime.retention.remains import NotPurged
@@ -81,7 +81,7 @@ class LogLoop:
         write_wait: float = 10.0,
         command_days: int = 7,
         recorder: Recorder | None = None,
-        watch: Watch | None = None,
+        watch: Instrumentation | None = None,
         encode: Encode = encode_command,
         night: Callable[[int], int] = lambda _: 0,
     ) -> None:
@@ -90,7 +90,7 @@ class LogLoop:
         `encode` also signs commands. Given a time, `night` returns the last night before it: work that blocks writes
         for long is done at night.
         """
-        watch = watch or Watch()
+        watch = watch or Instrumentation()
         self.sequencing = PartitionHealth(0)
         self.projecting = PartitionHealth(0)
         self.log: SqliteLog = folder.log()
@@ -121,8 +121,8 @@ class LogLoop:
         self._encode = encode
         self._command_days = command_days
         self._inbox = Inbox()
-        self._knocking = LockWatch(folder.sequencing_lock, self._inbox.wake)
-        self._callers = Callers()
+        self._lock_watch = LockWatch(folder.sequencing_lock, self._inbox.wake)
+        self._callers = PendingCallers()
         self._stopping = threading.Event()
         self._started = threading.Event()
         self._thread = threading.Thread(target=self._run, name="mnemolog-log")
@@ -200,7 +200,7 @@ class LogLoop:
             message = "the proposals were not answered in time; making them again is safe"
             raise Unavailable(message) from None
 
-    async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[Published]:
+    async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
         """Append commands; return their offsets, and the outcomes that come within `wait` seconds."""
         several = [self._put(envelope, placed=True) for envelope in envelopes]
         try:
@@ -209,7 +209,7 @@ class LogLoop:
             if wait:
                 await asyncio.wait([one.outcome for one in several], timeout=wait)
             known = [one.outcome.result() if one.outcome.done() else None for one in several]
-            return [Published(0, offset, outcome) for offset, outcome in zip(offsets, known, strict=True)]
+            return [PublishResult(0, offset, outcome) for offset, outcome in zip(offsets, known, strict=True)]
         except TimeoutError:
             message = "the commands were not taken in time; sending them again with the same ids is safe"
             raise Unavailable(message) from None
@@ -250,10 +250,10 @@ class LogLoop:
             self.failed = error
             if self._started.is_set():
                 _log.critical("the log cannot go on: %s", error, exc_info=not isinstance(error, MnemologError))
-                self._tell_all(_STOPPED)
+                self._fail_all(_STOPPED)
                 self.on_failure()
         finally:
-            self._knocking.stop()
+            self._lock_watch.stop()
             self._folding.stop()  # always, because a remaining thread would keep the process alive
             self._started.set()
 
@@ -261,13 +261,13 @@ class LogLoop:
         self._folding.start()
         await self._recover()
         self._started.set()
-        self._knocking.start()
+        self._lock_watch.start()
         resting = False
         while not self._stopping.is_set():
-            quiet = _QUIET if resting and self._knocking.works else _IDLE
+            quiet = _QUIET if resting and self._lock_watch.works else _IDLE
             arrived = self._inbox.take(_BUSY if self._sequencing.state.erasing else quiet)
             if damage := self._folding.damage or self.store.damage:
-                tell(arrived, _STOPPED)
+                fail_callers(arrived, _STOPPED)
                 raise damage
             try:
                 resting = not arrived and self._is_idle()
@@ -348,9 +348,9 @@ class LogLoop:
     def _report_progress(self) -> None:
         """Report that everything has been decided and projected."""
         state = self._sequencing.state
-        self.sequencing.works(state.position.offset)
+        self.sequencing.report_progress(state.position.offset)
         self.sequencing.erasing = len(state.erasing)
-        self.projecting.works(self._projector.checkpoint.offset)
+        self.projecting.report_progress(self._projector.checkpoint.offset)
         self.sequencing.report_caught_up()
         self.projecting.report_caught_up()
 
@@ -402,10 +402,10 @@ class LogLoop:
         _log.error("the data folder cannot be written: %s", error)
         what = f"the data folder cannot be written ({error}); the command may not have been kept, send it again"
         self._suffering = True
-        self._tell_all(what)
-        tell(arrived, what)
-        self.sequencing.waits(_UNWRITABLE)
-        self.projecting.waits(_UNWRITABLE)
+        self._fail_all(what)
+        fail_callers(arrived, what)
+        self.sequencing.report_blocked(_UNWRITABLE)
+        self.projecting.report_blocked(_UNWRITABLE)
         while not self._stopping.is_set():
             try:
                 await self._recover()
@@ -417,20 +417,20 @@ class LogLoop:
                 self._suffering = False
                 return
 
-    def _tell_all(self, what: str) -> None:
-        self._callers.tell(what)
-        tell(self._inbox.given_up(), what)
+    def _fail_all(self, what: str) -> None:
+        self._callers.fail_all(what)
+        fail_callers(self._inbox.take_all(), what)
 
     async def _close(self) -> None:
         self._folding.stop()
-        self._tell_all("the server is stopping; send the command again")
-        with left_to_the_next_start():
+        self._fail_all("the server is stopping; send the command again")
+        with skip_if_disk_full():
             self._sequencing.save()
             self._usage_erasing.keep()
         await self._usage.close()
         await self.store.close()
         self._state_connection.close()
-        with left_to_the_next_start():
+        with skip_if_disk_full():
             await self.log.cut_off()
         await self.log.close()
 

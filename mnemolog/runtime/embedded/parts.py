@@ -24,7 +24,7 @@ from mnemolog.runtime.embedded.deployment import DataFolder
 from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.embedded.scrubbing import is_quick, report_failure, scrub_vectors
 from mnemolog.runtime.embedded.self_check import SelfCheck
-from mnemolog.runtime.monitoring.instrumentation import Watch, WatchedSearch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation, WatchedSearch
 from mnemolog.runtime.monitoring.partitions import LocalRole, page
 from mnemolog.runtime.monitoring.tracing import create_tracing
 from mnemolog.runtime.process.clock import now
@@ -34,9 +34,9 @@ from mnemolog.runtime.retention.loop import EmbeddedRetention, RetentionPorts
 from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.runtime.retention.remains import vectors
 from mnemolog.runtime.retention.usage_log import UsageFlusher, recorder, show_usage
-from mnemolog.runtime.search.index_thread import IndexThread, kept_in
+from mnemolog.runtime.search.index_thread import IndexThread, make_lazy_index
 from mnemolog.runtime.search.model import WaitingEmbedder
-from mnemolog.runtime.settings.nightly import Nightly
+from mnemolog.runtime.settings.nightly import NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import propose_each
 
@@ -49,7 +49,7 @@ class Parts:
 
     def __init__(self, settings: Settings, folder: Folder, signatory: Signatory) -> None:
         """Open the folder. Raises Unavailable or Corrupt."""
-        self._watch = watch = Watch(create_tracing("embedded"))
+        self._watch = watch = Instrumentation(create_tracing("embedded"))
         counted = recorder(settings, now, secrets.token_bytes)
         with folder.translate_errors():
             self.core = core = LogLoop(
@@ -60,7 +60,7 @@ class Parts:
                 recorder=counted,
                 watch=watch,
                 encode=signatory.encode,
-                night=Nightly(settings.retention_at, settings.retention_zone).last,
+                night=NightlySchedule(settings.retention_at, settings.retention_zone).last,
             )
 
         @asynccontextmanager
@@ -71,7 +71,7 @@ class Parts:
             finally:
                 await log.close()
 
-        self.index = IndexThread(open_sources, kept_in(folder, settings), projected=core.projected, watch=watch)
+        self.index = IndexThread(open_sources, make_lazy_index(folder, settings), projected=core.projected, watch=watch)
         places = [vectors(folder.vectors), core.not_scrubbed]
         held = RetentionPorts(core.propose, core.store, folder.usage(), tidy=partial(drop_forgotten, folder.vectors))
         self._beside = [
@@ -89,7 +89,7 @@ class Parts:
             self._asked,
             self.index.wait_indexed,
             wait=settings.search_wait,
-            behind=self.index.behind,
+            behind=self.index.explain_lag,
         )
         if settings.extract_url:
             from mnemolog.runtime.extraction.loop import ExtractionLoop, build_learner
@@ -192,7 +192,7 @@ class Parts:
 
     async def _check_readiness(self) -> Mapping[str, str]:
         reasons = {"log": self.core.trouble} if self.core.trouble else {}
-        return reasons | self.index.trouble()
+        return reasons | self.index.check_health()
 
     async def _render_metrics(self) -> bytes:
         if self._backend.recorder is not None:

@@ -14,7 +14,7 @@ from mnemolog.domain.values.times import DAY
 from mnemolog.runtime.data_folder import require_folder
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.remains import Remainder
-from mnemolog.runtime.settings.nightly import Nightly
+from mnemolog.runtime.settings.nightly import NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.sqlite_packing import unpack_headers
 from mnemolog.workers.log.sqlite_scrub import DATABASE, VECTORS, read_mark
@@ -33,7 +33,7 @@ def find_remains(settings: Settings, found: Footprint, commands: int | None) -> 
         files = int(read_mark(database, DATABASE) <= found.offset)
         if read_mark(database, VECTORS) <= found.offset:
             files += len(list(folder.path.glob("vectors*/soiled")))
-    night = Nightly(settings.retention_at, settings.retention_zone).last(now() + DAY)
+    night = NightlySchedule(settings.retention_at, settings.retention_zone).last(now() + DAY)
     days = settings.command_days
     return [
         Remainder("log", found.values.total(), "what was not deleted stays, and a large erasure goes in steps"),

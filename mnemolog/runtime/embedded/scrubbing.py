@@ -52,7 +52,7 @@ def is_dirty(folder: Folder) -> bool:
 
 def is_quick(folder: Folder) -> bool:
     """Tell whether the database can be rewritten without a long pause of writes."""
-    return sqlite_scrub.takes(folder.database) <= LONG
+    return sqlite_scrub.estimate_rewrite_seconds(folder.database) <= LONG
 
 
 async def scrub_database(folder: Folder, log: SqliteLog) -> None:
@@ -61,7 +61,10 @@ async def scrub_database(folder: Folder, log: SqliteLog) -> None:
         if not sqlite_scrub.list_unscrubbed(database, sqlite_scrub.DATABASE, 1):
             return
     if not is_quick(folder):
-        announce_wait(folder, f"overwriting erased data takes about {sqlite_scrub.takes(folder.database):.0f} s")
+        announce_wait(
+            folder,
+            f"overwriting erased data takes about {sqlite_scrub.estimate_rewrite_seconds(folder.database):.0f} s",
+        )
     done = await log.rewrite()
     deadline = time.monotonic() + _PATIENCE
     while not done:
@@ -77,10 +80,10 @@ async def scrub_vectors(folder: Folder, end: int, purge_open: PurgeOpenIndex | N
     with closing(folder.connection()) as database:
         streams = {key.rpartition("@")[0] for key in sqlite_scrub.list_unscrubbed(database, sqlite_scrub.VECTORS)}
         if gone := sorted(own_id(stream) for stream in streams if kind_of(stream) == "memory"):
-            from mnemolog.projections.edge_index.migration import left_beside
+            from mnemolog.projections.edge_index.migration import list_pending_indexes
 
             await _purge_index(folder.vectors, gone, purge_open)
-            for path in left_beside(folder.vectors):
+            for path in list_pending_indexes(folder.vectors):
                 await _purge_index(path, gone, None)
         if streams:
             sqlite_scrub.write_mark(database, sqlite_scrub.VECTORS, end)

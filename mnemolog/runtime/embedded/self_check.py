@@ -17,7 +17,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 
-from mnemolog.audit.verification.some_streams import SomeStreams
+from mnemolog.audit.verification.some_streams import StreamSubset
 from mnemolog.domain.ports.audit import Integrity
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.projections.projector import project
@@ -25,7 +25,7 @@ from mnemolog.projections.stores.sqlite import SqliteStore, distrust
 from mnemolog.projections.stores.sqlite_batch import checksum
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
 from mnemolog.projections.views.keys import stream_of
-from mnemolog.runtime.process.threads import until_stopped
+from mnemolog.runtime.process.threads import run_until_stopped
 from mnemolog.runtime.settings.nightly import LastRunFile
 from mnemolog.workers.log.sqlite_packing import unpack_headers
 
@@ -80,7 +80,7 @@ class SelfCheck:
 
     async def run(self) -> None:
         """Check again and again until stopped. If the file cannot be read, try again later."""
-        await until_stopped(self._run_forever(), self._stopping)
+        await run_until_stopped(self._run_forever(), self._stopping)
 
     async def stop(self) -> None:
         """Make `run` return soon."""
@@ -113,7 +113,7 @@ class SelfCheck:
         try:
             used = time.thread_time()
             async for of_views, of_facts in _round(database):
-                self._tell(database, of_views, of_facts)
+                self._record_differences(database, of_views, of_facts)
                 views |= of_views
                 facts.update(of_facts)
                 await asyncio.sleep(min(_LONGEST, (time.thread_time() - used) / self._share))
@@ -125,7 +125,9 @@ class SelfCheck:
             self._whole = begun
             self._done.write(begun)
 
-    def _tell(self, database: sqlite3.Connection, of_views: Mapping[str, str], of_facts: Sequence[str]) -> None:
+    def _record_differences(
+        self, database: sqlite3.Connection, of_views: Mapping[str, str], of_facts: Sequence[str]
+    ) -> None:
         fresh = [text for place, text in of_views.items() if place not in self._views]
         fresh += [text for text in of_facts if text not in self._facts]
         if len(self._views) + len(self._facts) < _SAID:
@@ -194,7 +196,7 @@ def _is_orphan(database: sqlite3.Connection, key: str) -> bool:
 
 async def _streams(database: sqlite3.Connection, views: SqliteDump, names: Sequence[str]) -> AsyncIterator[Found]:
     """Read the facts of these streams, then compare their rows. Each step also reads new facts."""
-    some = SomeStreams(project)
+    some = StreamSubset(project)
     limit = _STEP if len(names) == 1 else _ALL
     while len(records := _facts(database, names, some.offset, limit)) == limit:
         some.take(records)

@@ -10,10 +10,15 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.console.links import print_link
 from mnemolog.runtime.data_folder import Folder, check_clock
-from mnemolog.runtime.embedded.first_start import found_at, lacks_credentials, needs_first_token, print_first_token
+from mnemolog.runtime.embedded.first_start import (
+    lacks_credentials,
+    needs_first_token,
+    print_first_token,
+    publish_address,
+)
 from mnemolog.runtime.embedded.parts import Parts
 from mnemolog.runtime.embedded.tenants import DEFAULT, choose_tenant
-from mnemolog.runtime.http_server import announce, bind_socket, for_pages, http_server, told_when_ready
+from mnemolog.runtime.http_server import allow_origins, announce, announce_search_ready, bind_socket, http_server
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.sharing.holder import Dispatcher, claim_for_server, create_event_loop
 
@@ -30,7 +35,7 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
         check_clock(folder)
         first = needs_first_token(settings, folder)
         parts = Parts(settings, folder, signatory)
-        server = http_server(for_pages(parts.app, settings))
+        server = http_server(allow_origins(parts.app, settings))
 
         def end() -> None:
             server.should_exit = True
@@ -42,7 +47,7 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
         parts.on_failure(end)
         with parts:
             url = announce(settings, listening, str(settings.data.resolve()))
-            with found_at(folder.path, url), told_when_ready(parts.index.trouble):
+            with publish_address(folder.path, url), announce_search_ready(parts.index.check_health):
                 if on_start:
                     on_start(url)
                 else:

@@ -15,7 +15,7 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.runtime.extraction.endpoint import open_reader
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.threads import until_stopped
+from mnemolog.runtime.process.threads import run_until_stopped
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import CommandBus, Propose
 from mnemolog.service.idle_learning import IdleLearning
@@ -65,7 +65,7 @@ class ExtractionLoop:
 
     async def run(self) -> None:
         """Work until stopped. What is in progress then is read again later."""
-        await until_stopped(self._work(), self._stopping)
+        await run_until_stopped(self._work(), self._stopping)
 
     async def stop(self) -> None:
         """Make `run` return soon."""

@@ -12,7 +12,7 @@ from mnemolog.runtime.bootstrap import NoIndex
 from mnemolog.runtime.distributed.clients import cluster
 from mnemolog.runtime.distributed.connection import Connections
 from mnemolog.runtime.extraction.loop import ExtractionLoop, build_learner
-from mnemolog.runtime.process.threads import until_stopped
+from mnemolog.runtime.process.threads import run_until_stopped
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import propose_each
 from mnemolog.workers.hosting.assignment import Assignment
@@ -34,7 +34,7 @@ class ExtractionRole:
             loop = await self._open_loop(stack)
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._assignment.run())
-                await until_stopped(loop.run(), self._stopping)
+                await run_until_stopped(loop.run(), self._stopping)
                 await self._assignment.stop()
 
     async def stop(self) -> None:

@@ -1,6 +1,6 @@
 """Record metrics, traces and log lines about a process's work.
 
-Each process has one `Watch`. The core does not know it, but calls the hooks that it is given.
+Each process has one `Instrumentation`. The core does not know it, but calls the hooks that it is given.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from mnemolog.domain.ports.search import (
     FoundMemory,
     MessageAnswer,
     MessageQuestion,
-    Past,
+    PastMoment,
     Search,
     SearchAnswer,
     SearchQuestion,
@@ -26,19 +26,19 @@ from mnemolog.domain.values.times import from_text
 from mnemolog.runtime.monitoring.logs import bind_trace_id
 from mnemolog.runtime.monitoring.metrics import Metrics, list_decisions, result_of
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.monitoring.tracing import Off, Open, Tracing
+from mnemolog.runtime.monitoring.tracing import NullTracing, OpenSpan, Tracing
 
 _requests = logging.getLogger("mnemolog.requests")
 _SERVER_ERROR = 500
 
 
-class Watch:
+class Instrumentation:
     """The metrics and traces of one process."""
 
     def __init__(self, tracing: Tracing | None = None) -> None:
         """`tracing` receives the traces; without it, there are none."""
         self.metrics = Metrics()
-        self.tracing: Tracing = tracing or Off()
+        self.tracing: Tracing = tracing or NullTracing()
 
     # ---- the hooks of the workers ------------------------------------------------------------------------------------
 
@@ -95,7 +95,7 @@ class Watch:
 class MeasuredRequest:
     """A request in progress."""
 
-    def __init__(self, metrics: Metrics, span: Open | None, brought: str) -> None:
+    def __init__(self, metrics: Metrics, span: OpenSpan | None, brought: str) -> None:
         """`brought` is the caller's traceparent. Until the response, log lines contain the trace's id."""
         self._metrics = metrics
         self._span = span
@@ -145,7 +145,7 @@ class WatchedSearch:
         with self._time_search():
             return await self._search.find(scope, question)
 
-    async def find_past(self, scope: Scope, question: SearchQuestion, past: Past) -> SearchAnswer:
+    async def find_past(self, scope: Scope, question: SearchQuestion, past: PastMoment) -> SearchAnswer:
         """Search the past, which is not measured."""
         return await self._search.find_past(scope, question, past)
 
@@ -159,9 +159,9 @@ class WatchedSearch:
         with self._time_search():
             return await self._search.find_both(scope, question)
 
-    def behind(self) -> str:
+    def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet."""
-        return self._search.behind()
+        return self._search.explain_lag()
 
     @contextmanager
     def _time_search(self) -> Iterator[None]:

@@ -38,13 +38,13 @@ def configure(level: str, form: str) -> None:
     for handler in logging.getLogger().handlers:
         handler.setFormatter(formatter)
         if level != "debug":
-            handler.addFilter(_worth_telling)
+            handler.addFilter(_is_worth_logging)
             handler.addFilter(_RepeatFilter())
             if form == "text" and sys.stderr.isatty():
                 handler.addFilter(_not_printed)
 
 
-def _worth_telling(record: logging.LogRecord) -> bool:
+def _is_worth_logging(record: logging.LogRecord) -> bool:
     """Leave out kafka-python's message about each attempt: the publisher's error contains the reason.
 
     The level of its loggers is unchanged, because the publisher reads the reason from them.

@@ -48,16 +48,16 @@ class PartitionHealth:
         """How many seconds the work is behind; None if unknown."""
         return None if self._as_of is None else max(0.0, time.time() - self._as_of)
 
-    def works(self, at: int) -> None:
+    def report_progress(self, at: int) -> None:
         """Report that everything before an offset has been handled, and that the work continues."""
         self.at = at
-        self.waits("")
+        self.report_blocked("")
 
     def report_caught_up(self, newest: int | None = None) -> None:
         """Report that nothing more is there now, or the time (µs) of the newest handled record."""
         self._as_of = time.time() if newest is None else newest / SECOND
 
-    def waits(self, reason: str) -> None:
+    def report_blocked(self, reason: str) -> None:
         """Report why the work has stopped."""
         self.waiting = reason
         self._told = time.monotonic()

@@ -29,7 +29,7 @@ _ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT
 _SECOND = 1_000_000_000
 
 
-class Open(Protocol):
+class OpenSpan(Protocol):
     """A span that has started."""
 
     @property
@@ -45,7 +45,7 @@ class Open(Protocol):
 class Tracing(Protocol):
     """Receives spans."""
 
-    def begin(self, trace: str) -> Open | None:
+    def begin(self, trace: str) -> OpenSpan | None:
         """Start the span of a request; `trace` is its traceparent or empty. Returns None if tracing is off."""
         ...
 
@@ -58,10 +58,10 @@ class Tracing(Protocol):
         ...
 
 
-class Off:
+class NullTracing:
     """Traces nothing."""
 
-    def begin(self, trace: str) -> Open | None:
+    def begin(self, trace: str) -> OpenSpan | None:
         """Do nothing."""
         del trace
         return None
@@ -84,7 +84,7 @@ class Otel:
         self._tracer = provider.get_tracer(_NAME)
         self._context = TraceContextTextMapPropagator()
 
-    def begin(self, trace: str) -> Open | None:
+    def begin(self, trace: str) -> OpenSpan | None:
         """Start the span of a request."""
         from opentelemetry.trace import SpanKind
 
@@ -135,9 +135,9 @@ def create_tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tr
     """Return the tracing that the standard variables ask for. Raises BadConfiguration if it is not available."""
     wanted = environment.get("OTEL_TRACES_EXPORTER", "").strip().lower()
     if environment.get("OTEL_SDK_DISABLED", "").strip().lower() == "true" or wanted == "none":
-        return Off()
+        return NullTracing()
     if not wanted and not any(environment.get(name) for name in _ENDPOINTS):
-        return Off()
+        return NullTracing()
     try:
         from opentelemetry.sdk.resources import SERVICE_NAME, Resource
         from opentelemetry.sdk.trace import TracerProvider

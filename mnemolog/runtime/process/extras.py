@@ -27,7 +27,7 @@ _SHARED = {"cryptography", "filelock", "jwt", "msgpack", "prometheus_client", "r
 """Libraries that come with both `embedded` and `workers`."""
 
 
-def remedy(missing: ModuleNotFoundError, *, worker: bool = False) -> str | None:
+def explain_missing_module(missing: ModuleNotFoundError, *, worker: bool = False) -> str | None:
     """Return a message with the missing library and the command that installs it; None if no extra contains it.
 
     `worker` says that a worker needs it, not a server.

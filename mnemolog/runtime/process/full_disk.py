@@ -14,7 +14,7 @@ DISK_ERRORS = (OSError, sqlite3.OperationalError, Unavailable)
 
 
 @contextmanager
-def left_to_the_next_start() -> Iterator[None]:
+def skip_if_disk_full() -> Iterator[None]:
     """Stop without the work within the `with` block if the disk is full: it only makes the next start faster."""
     try:
         yield

@@ -42,7 +42,7 @@ class Processes:
 
     pool: ProcessPoolExecutor
     said: Any
-    told: OnProgress
+    on_progress: OnProgress
 
     async def run(self, work: Callable[..., T], each: Iterable[tuple[Any, ...]]) -> AsyncIterator[T]:
         """Call a function with each of these arguments, and one for its progress; yield results as they come."""
@@ -58,13 +58,13 @@ class Processes:
     def _relay_progress(self) -> None:
         try:
             while True:
-                self.told(*self.said.get_nowait())
+                self.on_progress(*self.said.get_nowait())
         except queue.Empty:
             return
 
 
 @contextmanager
-def processes(jobs: int, told: OnProgress) -> Iterator[Processes]:
+def processes(jobs: int, on_progress: OnProgress) -> Iterator[Processes]:
     """Start processes at once. Raises Unavailable if one is killed."""
     context = multiprocessing.get_context("spawn")
     manager = SyncManager(ctx=context)
@@ -73,7 +73,7 @@ def processes(jobs: int, told: OnProgress) -> Iterator[Processes]:
         with manager, ProcessPoolExecutor(jobs, context, _set_up_child) as pool:
             for _ in range(jobs):
                 pool.submit(begin)
-            yield Processes(pool, manager.Queue(), told)
+            yield Processes(pool, manager.Queue(), on_progress)
     except BrokenProcessPool as error:
         message = (
             "one of its processes was killed, perhaps because there was too little memory; try again with --jobs 1"

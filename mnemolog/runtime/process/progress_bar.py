@@ -10,8 +10,8 @@ from typing import Self
 _EVERY = 5.0
 
 
-class Bar:
-    """Shows one line for each step, on standard error. `tell` may be called often."""
+class ProgressBar:
+    """Shows one line for each step, on standard error. `update` may be called often."""
 
     def __init__(self) -> None:
         """Check whether standard error is a terminal."""
@@ -38,7 +38,7 @@ class Bar:
         if self._console.is_terminal:
             self._progress.stop()
 
-    def tell(self, what: str, done: int, whole: int) -> None:
+    def update(self, what: str, done: int, whole: int) -> None:
         """Show that `done` of `whole` is done. If `whole` is 0, the total is unknown."""
         if self._console.is_terminal:
             if what not in self._tasks:

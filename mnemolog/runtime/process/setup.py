@@ -6,7 +6,7 @@
 2. Threads are switched after half a millisecond instead of five. The HTTP interface and the log share one interpreter,
    and after each statement, SQLite must wait for its turn again.
 
-`silence` switches off the telemetry of ONNX Runtime.
+`disable_onnx_telemetry` switches off the telemetry of ONNX Runtime.
 """
 
 from __future__ import annotations
@@ -25,6 +25,6 @@ def set_up() -> None:
     sys.setswitchinterval(_TURN)
 
 
-def silence() -> None:
+def disable_onnx_telemetry() -> None:
     """Switch off ONNX Runtime's telemetry, which would start with its import (since 1.29)."""
     os.environ["ORT_DISABLE_TELEMETRY"] = "1"

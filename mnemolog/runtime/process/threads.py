@@ -71,7 +71,7 @@ def leave(code: int) -> int:
     return code
 
 
-async def until_stopped(work: Coroutine[Any, Any, None], stopping: asyncio.Event) -> None:
+async def run_until_stopped(work: Coroutine[Any, Any, None], stopping: asyncio.Event) -> None:
     """Do work that never ends by itself, and cancel it when `stopping` is set. Raises what the work raises."""
     working = asyncio.ensure_future(work)
     waiting = asyncio.ensure_future(stopping.wait())
@@ -85,13 +85,13 @@ async def until_stopped(work: Coroutine[Any, Any, None], stopping: asyncio.Event
 
 
 if TYPE_CHECKING:
-    from mnemolog.workers.hosting.faust_host import Hosted
+    from mnemolog.workers.hosting.faust_host import WorkerService
 
 
 class HostedThread:
     """Runs an object with `run` and `stop` on a thread. If it fails, `on_failure` is called."""
 
-    def __init__(self, name: str, hosted: Hosted) -> None:
+    def __init__(self, name: str, hosted: WorkerService) -> None:
         """`name` is the thread's name."""
         self.failed: BaseException | None = None
         self.on_failure: Callable[[], None] = lambda: None

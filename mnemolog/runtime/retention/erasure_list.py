@@ -36,7 +36,7 @@ async def apply(
     here: AuditLog,
     held: Operator,
     erasures: Erasures,
-    told: OnProgress,
+    on_progress: OnProgress,
     *,
     force: bool = False,
 ) -> int:
@@ -49,7 +49,7 @@ async def apply(
 
     Raises Unavailable if something cannot be erased.
     """
-    found = await find_returned(here.log, here.partitions, erasures, told)
+    found = await find_returned(here.log, here.partitions, erasures, on_progress)
     if found.unknown and not force:
         message = (
             f"the list of erasures does not know {found.unknown:,} that this log holds: it is of another log. Take the"
@@ -59,8 +59,8 @@ async def apply(
     things, left = found.things, found.things
     deadline = time.monotonic() + _PATIENCE
     while left:
-        await _propose(held, sorted(left), told)
-        before, left = left, _find_unerased(await find_returned(here.log, here.partitions, erasures, told))
+        await _propose(held, sorted(left), on_progress)
+        before, left = left, _find_unerased(await find_returned(here.log, here.partitions, erasures, on_progress))
         if left != before:
             deadline = time.monotonic() + _PATIENCE
         elif time.monotonic() > deadline:
@@ -78,11 +78,11 @@ def _find_unerased(found: ReturnedData) -> set[ErasureRecord]:
     return {thing for thing in found.things if thing.how == "erased"}
 
 
-async def _propose(held: Operator, things: Sequence[ErasureRecord], told: OnProgress) -> None:
+async def _propose(held: Operator, things: Sequence[ErasureRecord], on_progress: OnProgress) -> None:
     for first in range(0, len(things), _BATCH):
         some = things[first : first + _BATCH]
         await held.propose([envelope for thing in some for envelope in _proposals(thing)])
-        told("forgetting again", first + len(some), len(things))
+        on_progress("forgetting again", first + len(some), len(things))
 
 
 def _proposals(thing: ErasureRecord) -> Iterator[Envelope]:

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
 from mnemolog.audit.fact_index import FactIndex
-from mnemolog.audit.log_reader import About, Facts, collect_records
-from mnemolog.audit.proof.erasure_receipt import NothingErased, Scan, commands_left, receipt, scan_partition
+from mnemolog.audit.log_reader import AuditSubject, Facts, collect_records
+from mnemolog.audit.proof.erasure_receipt import NothingErased, Scan, count_kept_commands, receipt, scan_partition
 from mnemolog.audit.proof.slot_scan import Footprint, name_thing, scan_slots
 from mnemolog.domain.aggregates import message, session
 from mnemolog.domain.aggregates.person import THINGS, PersonErased
@@ -79,7 +79,7 @@ class Inspector:
 
         Raises NothingErased, also for what is not of `tenant`; Corrupt; Unavailable.
         """
-        partitions, slot = self.deployment.partitions, About(stream=named).slot
+        partitions, slot = self.deployment.partitions, AuditSubject(stream=named).slot
         if slot is None:
             raise _unknown_stream(named)
         home = partition_of(slot, partitions)
@@ -89,7 +89,7 @@ class Inspector:
             some = range(partitions) if found.slots is None else {partition_of(one, partitions) for one in found.slots}
             await self._read(found.tenant, found.slots, lambda log: scan_slots(log, some, found))
         elif self.read_commands:
-            commands = await self._read("", (), lambda log: commands_left(log, home, scan))
+            commands = await self._read("", (), lambda log: count_kept_commands(log, home, scan))
         remains, unseen = [await self._search_views(found.things)], list[str]()
         if memories := sorted(own_id(one) for one in found.things if kind_of(one) == "memory"):
             remains += await self._search_vectors(memories, unseen)
@@ -141,7 +141,7 @@ class Inspector:
 
 
 async def _scan_stream(log: Facts, partition: int, named: str, event: int | None, tenant: str | None) -> Scan:
-    records = await collect_records(log, [partition], About(stream=named).wants)
+    records = await collect_records(log, [partition], AuditSubject(stream=named).wants)
     if not records or tenant not in {None, records[0].headers["tenant"]}:
         raise _unknown_stream(named)
     stream, entry = records[0].headers["stream"], None

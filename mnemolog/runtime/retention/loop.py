@@ -18,11 +18,11 @@ from mnemolog.domain.values.errors import Corrupt, MnemologError
 from mnemolog.domain.values.times import SECOND
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.runtime.monitoring.metrics import Metrics
-from mnemolog.runtime.process.threads import until_stopped
-from mnemolog.runtime.retention.nights import NIGHTS, Nights
+from mnemolog.runtime.process.threads import run_until_stopped
+from mnemolog.runtime.retention.nights import NIGHTS, NightlyReport
 from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.runtime.retention.remains import WaitingPlace, make_hidden_check, show
-from mnemolog.runtime.settings.nightly import LastRunFile, Nightly
+from mnemolog.runtime.settings.nightly import LastRunFile, NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionReport
 
@@ -37,7 +37,7 @@ class RetentionLoop:
     def __init__(  # noqa: PLR0913 -- what to do, when, and whom to tell
         self,
         retention: Retention,
-        nightly: Nightly,
+        nightly: NightlySchedule,
         done: LastRunFile,
         clock: Callable[[], int],
         metrics: Metrics,
@@ -46,7 +46,7 @@ class RetentionLoop:
         *,
         tidy: Callable[[], None] = lambda: None,
         people: PeopleUpkeep | None = None,
-        nights: Nights | None = None,
+        nights: NightlyReport | None = None,
     ) -> None:
         """`pause` is the number of seconds between two checks.
 
@@ -54,7 +54,7 @@ class RetentionLoop:
         people are continued.
         """
         self._people = people
-        self._nights = nights or Nights(None)
+        self._nights = nights or NightlyReport(None)
         self._retention = retention
         self._nightly = nightly
         self._done = done
@@ -67,7 +67,7 @@ class RetentionLoop:
 
     async def run(self) -> None:
         """Work until stopped. Commands that were not sent then are sent later."""
-        await until_stopped(self._run_forever(), self._stopping)
+        await run_until_stopped(self._run_forever(), self._stopping)
 
     async def stop(self) -> None:
         """Make `run` return soon."""
@@ -84,7 +84,7 @@ class RetentionLoop:
             await asyncio.sleep(self._pause)
 
     async def _look(self) -> None:
-        self._tell("timers", await self._run_and_count("timers", self._retention.tick(self._clock())))
+        self._log_report("timers", await self._run_and_count("timers", self._retention.tick(self._clock())))
         now = self._clock()
         if self._people is not None:
             await self._people.step(now)
@@ -95,7 +95,7 @@ class RetentionLoop:
             if self._people is not None:
                 await self._people.extend_holds()
             report = await self._run_and_count("sweep", self._retention.sweep(night))
-            self._tell("sweep", report)
+            self._log_report("sweep", report)
             self._nights.add(night, now, report)
             self._tidy()
             self._done.write(night)
@@ -111,7 +111,7 @@ class RetentionLoop:
         self._metrics.retention_runs.labels(what, "done").inc()
         return report
 
-    def _tell(self, what: str, report: RetentionReport) -> None:
+    def _log_report(self, what: str, report: RetentionReport) -> None:
         for (tenant, category), count in sorted(report.done.items()):
             _log.info("%s: %d %s of the tenant %s", _SAID[what], count, category, tenant)
             self._metrics.retained.labels(category, "done").inc(count)
@@ -167,9 +167,9 @@ def build_retention_loop(
     rate = float(settings.retention_rate)
     due = StoreDue(held.store, held.partitions)
     retention = Retention(due, held.propose, settings.rules(), secrets.token_bytes, rate=rate, usage=held.usage)
-    nightly = Nightly(settings.retention_at, settings.retention_zone)
+    nightly = NightlySchedule(settings.retention_at, settings.retention_zone)
     done = LastRunFile(settings.data / "last-sweep")
-    places, nights = [make_hidden_check(due, clock), *places], Nights(settings.data / NIGHTS)
+    places, nights = [make_hidden_check(due, clock), *places], NightlyReport(settings.data / NIGHTS)
     people = PeopleUpkeep(held.propose, held.store, held.partitions)
     return RetentionLoop(
         retention, nightly, done, clock, metrics, places=places, tidy=held.tidy, people=people, nights=nights

@@ -23,7 +23,7 @@ NIGHTS = "retention-nights.jsonl"
 _FIRST = "0" * 64
 
 
-class Nights:
+class NightlyReport:
     """The file of the report; without a path, there is none."""
 
     def __init__(self, path: Path | None) -> None:

@@ -2,7 +2,7 @@
 
 1. The retention worker asks every few seconds for its metrics, and `mnemolog retention status` for its output.
 2. Only checks that take milliseconds are here. Erased values that Kafka's cleaner has not removed are found by a scan
-   of the log (`not_cleaned`).
+   of the log (`find_uncleaned`).
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from mnemolog.domain.ports.storage import Log
-from mnemolog.domain.ports.usage import HOUR, LastUse, Usage, UsageFilter, UsageRecord, usage_gone
+from mnemolog.domain.ports.usage import HOUR, LastUse, Usage, UsageFilter, UsageRecord, find_erased_usage
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.times import SECOND
@@ -103,7 +103,7 @@ class UsageEraser:
 
     async def take(self, records: Iterable[FactRecord], partition: int = 0) -> None:
         """Delete the usage records that belong to the data that these facts erase."""
-        gone = [(record.offset, wanted) for record in records if (wanted := usage_gone(record))]
+        gone = [(record.offset, wanted) for record in records if (wanted := find_erased_usage(record))]
         if not gone:
             return
         if self._forget is not None:
@@ -211,11 +211,11 @@ class UsageFlusher:
                 if uses:
                     await usage.write_uses(uses)
         except (Unavailable, TimeoutError) as error:
-            self._recorder.unwritten()
+            self._recorder.put_back()
             _log.warning("the usage log waits: %s", str(error) or "it did not take the last records in time")
         else:
             self._recorder.mark_written()
-            self._recorder.uses_written(uses)
+            self._recorder.mark_uses_written(uses)
 
 
 def show_usage(metrics: Metrics, counted: Recorder) -> None:

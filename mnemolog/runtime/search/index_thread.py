@@ -18,9 +18,9 @@ from functools import partial
 from mnemolog.domain.ports.storage import Embedder, Log, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.batching import LOT, cores
-from mnemolog.projections.vectors.indexer import Indexer, Room
+from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.process.threads import DetachedThread, join_thread
 from mnemolog.runtime.process.watermark import Watermark
@@ -48,11 +48,11 @@ Begun = Callable[[Log, Store, int], Awaitable[None]]
 """Prepares a partition before its first step. Raises Unavailable."""
 
 
-async def _at_once(log: Log, store: Store, partition: int) -> None:
+async def _do_nothing(log: Log, store: Store, partition: int) -> None:
     """Do nothing."""
 
 
-def index_in(folder: Folder, embedder: Embedder) -> Vectors:
+def open_folder_index(folder: Folder, embedder: Embedder) -> Vectors:
     """Open a folder's index for the model of this embedder.
 
     Raises Unavailable if another process has it open, or if it cannot be read or written.
@@ -73,9 +73,9 @@ def load_for(folder: Folder, settings: Settings) -> Embedder:
     return load_indexed(settings, models_in(folder.vectors))
 
 
-def kept_in(folder: Folder, settings: Settings) -> LazyIndex:
+def make_lazy_index(folder: Folder, settings: Settings) -> LazyIndex:
     """Return the model and the index of a folder. They are not loaded yet."""
-    return LazyIndex(partial(load_for, folder, settings), partial(index_in, folder))
+    return LazyIndex(partial(load_for, folder, settings), partial(open_folder_index, folder))
 
 
 class IndexLag:
@@ -88,7 +88,7 @@ class IndexLag:
         self._since: float | None = None
         self._next = _LATE
 
-    def tell(self, behind: int) -> None:
+    def update(self, behind: int) -> None:
         """Set how many facts are still to be indexed."""
         now = time.monotonic()
         if not behind:
@@ -115,8 +115,8 @@ class IndexThread:
         *,
         partitions: int = 1,
         projected: Watermark | None = None,
-        watch: Watch | None = None,
-        begun: Begun = _at_once,
+        watch: Instrumentation | None = None,
+        begun: Begun = _do_nothing,
     ) -> None:
         """`loading` has the model and the index, which are loaded by the thread.
 
@@ -127,7 +127,7 @@ class IndexThread:
         self._begun = begun
         self.loading = loading
         self.conditions = [PartitionHealth(partition, waiting=_LOADING) for partition in range(partitions)]
-        self._watch = watch or Watch()
+        self._watch = watch or Instrumentation()
         self._indexed = [Watermark() for _ in range(partitions)]
         self._asked = [Watermark() for _ in range(partitions)]
         self._found = [0.0] * partitions
@@ -156,15 +156,15 @@ class IndexThread:
             self._projected.advance(offset)
         return await self._indexed[partition].wait_for(offset, seconds)
 
-    def trouble(self) -> dict[str, str]:
+    def check_health(self) -> dict[str, str]:
         """Return why searches are not possible, for the server's health check; empty if they are.
 
-        An index that is only behind can still answer most searches. `behind` reports that.
+        An index that is only behind can still answer most searches. `explain_lag` reports that.
         """
         waiting = self.loading.failed or next((one.waiting for one in self.conditions if one.waiting), "")
         return {"search": waiting} if waiting else {}
 
-    def behind(self) -> str:
+    def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet; empty if all can."""
         return next((late.reason for late in self._late if late.reason), "")
 
@@ -207,18 +207,18 @@ class IndexThread:
                 if not prepared:
                     await self._begun(log, store, partition)
                     prepared = True
-                    condition.works(condition.at)
+                    condition.report_progress(condition.at)
                 await self._follow(log, store, condition)
             except Unavailable as error:  # log or views are unavailable; nothing is lost
                 if condition.waiting != str(error):  # told once, not every second
                     _log.warning("indexing of partition %d waits: %s", partition, error)
-                condition.waits(str(error))
+                condition.report_blocked(str(error))
                 await asyncio.sleep(_RETRY)
             except BaseException as error:  # whatever the error is, even a panic of the engine: try again
                 if isinstance(error, asyncio.CancelledError) and self._stopping.is_set():
                     raise
                 _log.exception("the vector index cannot be written; trying again")
-                condition.waits("the vector index cannot be written")
+                condition.report_blocked("the vector index cannot be written")
                 await asyncio.sleep(_RETRY)
 
     def _open(self) -> None:
@@ -231,18 +231,18 @@ class IndexThread:
     async def _follow(self, log: Log, store: Store, condition: PartitionHealth) -> None:
         partition = condition.partition
         indexed = partial(self._watch.record_batch, "vectors", condition)
-        room = Room(texts=self._texts)
+        room = EmbeddingBudget(texts=self._texts)
         indexer = Indexer(log, store, self.loading, self.loading, partition, room, indexed=indexed)
         failed = 0
         while not self._stopping.is_set():
             read = await indexer.step()
-            condition.works(indexer.offset)
+            condition.report_progress(indexer.offset)
             self._watch.metrics.unembedded.inc(indexer.failed - failed)
             failed = indexer.failed
             if not read:
                 condition.report_caught_up()
             self._indexed[partition].advance(indexer.offset)
-            self._late[partition].tell(indexer.behind)
+            self._late[partition].update(indexer.behind)
             await self.loading.scrub()  # rarely does anything, but a busy index needs it, too
             if not indexer.behind:
                 await self._wait_for_more(partition, indexer.offset + 1, found=read > 0)

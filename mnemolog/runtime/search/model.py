@@ -18,8 +18,8 @@ from typing import Protocol, runtime_checkable
 from mnemolog.domain.ports.storage import NOT_LOADED, Embedder, Point, Scope, VectorHit, Vectors
 from mnemolog.domain.values.errors import MnemologError, Unavailable, Unready
 from mnemolog.projections.embedding.encoding import Steps, encode_in_steps
-from mnemolog.runtime.process.extras import remedy
-from mnemolog.runtime.process.setup import silence
+from mnemolog.runtime.process.extras import explain_missing_module
+from mnemolog.runtime.process.setup import disable_onnx_telemetry
 from mnemolog.runtime.settings.settings import Settings
 
 _log = logging.getLogger(__name__)
@@ -45,7 +45,7 @@ def load_embedder(settings: Settings) -> Embedder:
         from mnemolog.runtime.search.endpoint import EndpointEmbedder
 
         return EndpointEmbedder(settings.model, settings.embed_url, settings.embed_key)
-    silence()
+    disable_onnx_telemetry()
     if settings.embedder == "onnx":
         try:
             return _load_prepared(settings)
@@ -60,9 +60,9 @@ def load_indexed(settings: Settings, indexes: Iterable[str]) -> Embedder:
     A name on the hub without a revision stays at the commit of the index. If that cannot be loaded, the newest is, and
     the index says what to do. Raises what `load_embedder` raises.
     """
-    from mnemolog.projections.embedding.model_files import as_indexed
+    from mnemolog.projections.embedding.model_files import pin_indexed_revision
 
-    model = as_indexed(settings.model, indexes)
+    model = pin_indexed_revision(settings.model, indexes)
     if model != settings.model:
         try:
             return load_embedder(replace(settings, model=model))
@@ -71,7 +71,7 @@ def load_indexed(settings: Settings, indexes: Iterable[str]) -> Embedder:
     return load_embedder(settings)
 
 
-def users_models() -> Path:
+def locate_model_cache() -> Path:
     """Return the folder of prepared models in the user's cache folder. All data folders of a user share it."""
     from platformdirs import user_cache_path
 
@@ -86,7 +86,7 @@ def model_folders(settings: Settings) -> list[Path]:
     """
     if settings.models:
         return [Path(settings.models)]
-    return [users_models(), settings.data / "models"]
+    return [locate_model_cache(), settings.data / "models"]
 
 
 def new_models(settings: Settings) -> Path:
@@ -103,11 +103,11 @@ def new_models(settings: Settings) -> Path:
 def _load_prepared(settings: Settings) -> Embedder:
     """Load the prepared model. If no folder has it, prepare it first."""
     from mnemolog.projections.embedding.model_files import find_builtin
-    from mnemolog.projections.embedding.onnx_model import Unusable
+    from mnemolog.projections.embedding.onnx_model import UnusableModelError
     from mnemolog.projections.embedding.prepared_models import load, prepare
 
     for place in model_folders(settings):
-        with suppress(Unusable):
+        with suppress(UnusableModelError):
             return load(settings.model, place)
     models = new_models(settings)
     if find_builtin(settings.model) is None:
@@ -147,7 +147,7 @@ def _export(model: str, models: Path) -> None:
 
 
 @runtime_checkable
-class Scrubs(Protocol):
+class Scrubbable(Protocol):
     """An index whose engine keeps erased vectors for a while."""
 
     async def scrub(self) -> bool:
@@ -185,7 +185,7 @@ class LazyIndex:
                 if wanted():
                     self.open()
         except Exception as error:  # noqa: BLE001 -- searches say so
-            missing = remedy(error) if isinstance(error, ModuleNotFoundError) else None
+            missing = explain_missing_module(error) if isinstance(error, ModuleNotFoundError) else None
             self.failed = f"{NOT_LOADED}: {missing or error}"
             known = missing is not None or isinstance(error, MnemologError)
             _log.error("search is not available: %s", missing or error, exc_info=None if known else error)
@@ -211,7 +211,7 @@ class LazyIndex:
         """Whether model and index are loaded."""
         return self._vectors is not None
 
-    def trouble(self) -> dict[str, str]:
+    def check_health(self) -> dict[str, str]:
         """Return why searches are not possible, for the server's health check; empty if they are."""
         return {} if self.ready else {"search": self.failed or "the embedding model is being loaded"}
 
@@ -236,14 +236,14 @@ class LazyIndex:
     async def purge(self, gone: Sequence[str]) -> bool:
         """Remove memories from a folder's index and from its files; return False if it is not open."""
         vectors: object = self._vectors
-        if isinstance(vectors, Scrubs):
+        if isinstance(vectors, Scrubbable):
             await vectors.purge(gone)
         return vectors is not None
 
     async def scrub(self) -> bool:
         """Remove erased vectors from the engine's log if necessary; return whether that was done."""
         async with self._guard_change() as vectors:
-            return await vectors.scrub() if isinstance(vectors, Scrubs) else False
+            return await vectors.scrub() if isinstance(vectors, Scrubbable) else False
 
     async def search(
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None

@@ -12,7 +12,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from mnemolog.domain.integrity.signatures import SigningKey
 from mnemolog.domain.values.ids import partition_of
-from mnemolog.runtime.settings.nightly import Nightly
+from mnemolog.runtime.settings.nightly import NightlySchedule
 from mnemolog.runtime.settings.settings import PREFIX, BadConfiguration, Settings
 from mnemolog.runtime.settings.tls import TLS, tls
 
@@ -96,7 +96,7 @@ def _values(settings: Settings) -> Iterator[str]:
     except ValueError as error:
         yield f"MNEMOLOG_PARTITIONS is wrong: {error}"
     try:
-        Nightly(settings.retention_at, settings.retention_zone)
+        NightlySchedule(settings.retention_at, settings.retention_zone)
     except ValueError as error:
         yield f"MNEMOLOG_RETENTION_AT or MNEMOLOG_RETENTION_ZONE is wrong: {error}"
 
@@ -175,7 +175,7 @@ def _issuer(settings: Settings) -> Iterator[str]:
         if getattr(settings, name) and not settings.oidc_issuer:
             yield f"{variable(name)} is set, but MNEMOLOG_OIDC_ISSUER names no issuer"
     for name in ("oidc_issuer", "oidc_keys"):
-        if (url := getattr(settings, name)) and not private(url):
+        if (url := getattr(settings, name)) and not is_private_connection(url):
             yield f"{variable(name)} must be an https:// address, or http:// on this machine, not {url!r}"
     allowed = [name.strip() for name in settings.oidc_tenants.split(",")]
     if settings.oidc_default_tenant and any(allowed) and settings.oidc_default_tenant not in allowed:
@@ -261,7 +261,7 @@ def is_key(text: str) -> bool:
         return False
 
 
-def private(url: str) -> bool:
+def is_private_connection(url: str) -> bool:
     """Return whether a connection cannot be intercepted: it uses TLS, or stays on this machine."""
     parts = urlsplit(url)
     return parts.scheme == "https" or (parts.scheme == "http" and parts.hostname in LOOPBACK)

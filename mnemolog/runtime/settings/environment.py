@@ -20,7 +20,7 @@ class ServerAddress(NamedTuple):
     token: str | None
 
 
-def server_named() -> ServerAddress:
+def read_server_variables() -> ServerAddress:
     """Return the values of MNEMOLOG_URL and MNEMOLOG_TOKEN."""
     return ServerAddress(os.environ.get("MNEMOLOG_URL") or None, os.environ.get("MNEMOLOG_TOKEN") or None)
 

@@ -75,7 +75,7 @@ def _from_file(file: Path | None) -> list[tuple[str, str, Any]]:
     if not isinstance(own, dict):
         message = f"mnemolog in {file} is not a setting; it can only be a table of settings"
         raise BadConfiguration(message)
-    return [(f"{name} in {file}", _plain(name), value) for name, value in [*found.items(), *own.items()]]
+    return [(f"{name} in {file}", _normalize_name(name), value) for name, value in [*found.items(), *own.items()]]
 
 
 def _guess_mistake(text: str, error: str) -> str:
@@ -92,7 +92,7 @@ def _guess_mistake(text: str, error: str) -> str:
     return "; each line is a setting: name = value"
 
 
-def _plain(name: str) -> str:
+def _normalize_name(name: str) -> str:
     """Return a setting's name, given its variable, its option or the name itself."""
     return name.lower().replace("-", "_").removeprefix(PREFIX.lower())
 
@@ -130,16 +130,16 @@ def _read(source: str, raw: Any, default: object, *, secret: bool) -> Any:
             case float():
                 return float(_of_type(raw, int, float, str))
             case Path():
-                return at_home(raw)
+                return expand_home(raw)
             case _:
                 text = _of_type(raw, str)
-                return text if secret or not text.startswith("~/") else str(at_home(text))
+                return text if secret or not text.startswith("~/") else str(expand_home(text))
     except (ValueError, KeyError, AttributeError, TypeError):
         message = f"{source} must be {kind(default)}, not {'what it is' if secret else repr(raw)}"
         raise BadConfiguration(message) from None
 
 
-def at_home(path: str | Path) -> Path:
+def expand_home(path: str | Path) -> Path:
     """Return a path with `~` replaced by the home folder. Shells do not replace it in `--data=~/x` or in files."""
     try:
         return Path(path).expanduser()

@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from mnemolog.domain.values.times import SECOND, from_datetime, from_text, to_text
 
 
-class Nightly:
+class NightlySchedule:
     """A time of day, `HH:MM`, in a time zone. Raises ValueError if one is invalid."""
 
     def __init__(self, at: str, zone: str) -> None:

@@ -235,10 +235,10 @@ def _split_list(text: str) -> tuple[str, ...]:
     return tuple(sorted({name.strip() for name in text.split(",") if name.strip()}))
 
 
-def _meanings() -> dict[str, str]:
+def _read_descriptions() -> dict[str, str]:
     hints = get_type_hints(Settings, include_extras=True)
     return {name: hint.__metadata__[0] for name, hint in hints.items()}
 
 
-MEANINGS = _meanings()
+MEANINGS = _read_descriptions()
 """The meaning of each setting, for the documentation and `mnemolog config show`."""

@@ -20,7 +20,7 @@ from mnemolog.audit.log_reader import Differences, pages
 from mnemolog.audit.proof.erasure_receipt import receipt, scan_partition
 from mnemolog.audit.proof.signed_heads import HeadKey, new_head
 from mnemolog.audit.transfer.export import ExportManifest, export
-from mnemolog.audit.verification.chain_walk import Walk
+from mnemolog.audit.verification.chain_walk import ChainCheck
 from mnemolog.domain.values.streams import own_id
 from tests.histories import Told
 
@@ -33,7 +33,7 @@ async def heads_of(told: Told) -> dict[int, tuple[int, str]]:
     """Return each slot's number of facts and root."""
     heads: dict[int, tuple[int, str]] = {}
     for partition in range(told.partitions):
-        walk = Walk(partition, told.partitions, Differences())
+        walk = ChainCheck(partition, told.partitions, Differences())
         async for page in pages(told.log, partition):
             walk.take(page)
         heads |= {slot: (size, root.hex()) for slot, (size, root) in walk.heads().items()}

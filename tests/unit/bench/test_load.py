@@ -9,15 +9,15 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from bench.load.memory import resident
-from bench.load.report import Heard, text, wrong
+from bench.load.report import LoadReport, list_problems, text
 
 pytestmark = pytest.mark.unit
 MIB = 1 << 20
 
 
-def heard(growth: float) -> Heard:
+def heard(growth: float) -> LoadReport:
     """Return 400 seconds of requests, with a process that grows by so many bytes a second."""
-    found = Heard()
+    found = LoadReport()
     for second in range(400):
         found.requests.append((second, "search memories" if second % 2 else "add memory", 0.001 * (1 + second % 10)))
         held = {"serve": int(300 * MIB + growth * second), "kafka": 400 * MIB, "redis-server": (10 + second) * MIB}
@@ -32,7 +32,7 @@ def test_figures_tell_latency_by_kind_and_quarter_and_memory_by_process() -> Non
     assert figures["latency ms"]["add memory"] == {"count": 200, "p50": 5.0, "p95": 9.0, "p99": 9.0, "max": 9.0}
     assert [quarter["count"] for quarter in figures["latency ms by quarter"]] == [100] * 4
     assert figures["memory MiB"]["serve"]["last to second"] == 1.0
-    assert not wrong(figures)
+    assert not list_problems(figures)
     assert "400 requests" in text(figures)
 
 
@@ -40,11 +40,11 @@ def test_a_process_that_grows_and_an_error_are_called_wrong() -> None:
     """Five percent more in the last quarter than in the second is too much; so is one error."""
     growing = heard(0.15 * MIB)
     growing.errors.append("add memory: 500")
-    said = wrong(growing.figures(400))
+    said = list_problems(growing.figures(400))
     assert len(said) == 2
     assert "add memory: 500" in said[0]
     assert said[1].startswith("serve holds")
-    assert not wrong(heard(0.05 * MIB).figures(400))
+    assert not list_problems(heard(0.05 * MIB).figures(400))
 
 
 def test_the_plot_is_a_picture_with_a_line_for_each_process() -> None:

@@ -19,6 +19,7 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.audit import Earlier
 from mnemolog.domain.ports.queries import (
     ClientRow,
+    ConversationSpan,
     CountedPage,
     EventFilter,
     EventRow,
@@ -28,15 +29,14 @@ from mnemolog.domain.ports.queries import (
     MessageRow,
     PageEnd,
     PolicyRow,
-    Published,
+    PublishResult,
     SessionFilter,
     SessionRow,
     SpaceRow,
-    Talk,
     TokenRow,
 )
 from mnemolog.domain.ports.retention import Category
-from mnemolog.domain.ports.search import FoundMemory, MessageAnswer, Ranked, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.search import FoundMemory, MessageAnswer, RankedMemory, SearchAnswer, SearchQuestion
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.domain.values.ids import make_id
@@ -121,12 +121,12 @@ class World:
         result = self.answer(envelope) if self.answer else self.answer_as_usual(envelope)
         return Outcome(envelope.id, result, Position(0, len(self.envelopes)))
 
-    async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[Published]:
+    async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
         """Decide commands, roughly."""
         published = []
         for envelope in envelopes:
             outcome = await self.submit(envelope)
-            published.append(Published(0, len(self.envelopes) - 1, outcome if wait and not self.slow else None))
+            published.append(PublishResult(0, len(self.envelopes) - 1, outcome if wait and not self.slow else None))
         return published
 
     def answer_as_usual(self, envelope: Envelope) -> Accepted | Rejected:  # noqa: C901, PLR0911, PLR0912 -- one case a command
@@ -271,7 +271,9 @@ class World:
         """Return the last rows with a role."""
         return (await self.messages(tenant, wanted, 0, None))[-last:]
 
-    async def talks(self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None) -> Sequence[Talk]:
+    async def list_conversations(
+        self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None
+    ) -> Sequence[ConversationSpan]:
         """Return no conversation."""
         del tenant, wanted, limit, after
         return []
@@ -325,7 +327,7 @@ class World:
         """Return every session of a space."""
         return await self.sessions(tenant, space, SessionFilter(), skip, limit)
 
-    async def older(self, tenant: str, category: Category, before: int) -> int:
+    async def count_older(self, tenant: str, category: Category, before: int) -> int:
         """Count all of a category; what was asked for is in `filters`."""
         self.filters.append((category, before))
         return await (self.count_memories if category == "memories" else self.count_messages)(tenant, Filter())
@@ -391,7 +393,7 @@ class World:
         """Find every memory whose metadata fit."""
         found = await self.search(scope, question.text, question.threshold or 0, question.limit)
         hits = [hit for hit in found if question.where is None or question.where.holds(read_metadata(hit.memory))]
-        return SearchAnswer([Ranked(hit.memory, 1.0, hit.similarity) for hit in hits[: question.limit]])
+        return SearchAnswer([RankedMemory(hit.memory, 1.0, hit.similarity) for hit in hits[: question.limit]])
 
     async def find_messages(self, *_: object) -> MessageAnswer:
         return MessageAnswer([])
@@ -399,7 +401,7 @@ class World:
     async def find_both(self, *_: object) -> tuple[SearchAnswer, MessageAnswer]:
         return SearchAnswer([]), MessageAnswer([])
 
-    def behind(self) -> str:
+    def explain_lag(self) -> str:
         """Tell why search is behind."""
         return self.lagging
 
@@ -422,7 +424,7 @@ class EmptyPast:
         """Find nothing."""
         return {"model": "none", "value": [], "erased": []}
 
-    async def earlier(self, *_: object) -> Earlier:
+    async def read_earlier_values(self, *_: object) -> Earlier:
         """Return nothing."""
         return {}
 

@@ -61,7 +61,7 @@ def test_the_page_and_its_files_ask_nobody_else() -> None:
         assert (found.status_code, found.headers["cache-control"]) == (200, "max-age=31536000, immutable"), name
         assert HEADERS.items() <= found.headers.items()
         assert server.send("GET", f"/{name}", headers={"if-none-match": found.headers["etag"]}).status_code == 304
-    assert server.send("GET", "/console/door.py").status_code == 404
+    assert server.send("GET", "/console/auth.py").status_code == 404
 
 
 def test_texts_go_into_the_page_as_text_alone() -> None:

@@ -11,7 +11,7 @@ import httpx
 import pytest
 from starlette.types import ASGIApp
 
-from mnemolog.gateway.middleware import Gate, MonitoringMiddleware
+from mnemolog.gateway.middleware import MonitoringMiddleware, ReadinessGate
 from tests.unit.gateway.fakes import API_TOKEN, Server
 
 pytestmark = pytest.mark.unit
@@ -75,7 +75,7 @@ def test_a_request_is_named_by_its_route() -> None:
 def test_what_is_refused_at_the_door_is_watched_too() -> None:
     """A gateway that has not reached Kafka counts its refusals, and shows health and figures."""
     seen, server = Seen(), Server(figures=figures, no_auth=True)
-    app = MonitoringMiddleware(Gate(server.app, lambda: False), seen)
+    app = MonitoringMiddleware(ReadinessGate(server.app, lambda: False), seen)
     assert [ask(app, "GET", path).status_code for path in ("/v1/memories", "/health/live", "/metrics")] == [
         503,
         200,

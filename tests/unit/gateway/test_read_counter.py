@@ -52,7 +52,7 @@ def test_the_last_use_of_a_credential_is_written_once_a_minute() -> None:
     recorder.record_use("acme", "token/a")
     (first,) = recorder.take_uses()
     assert recorder.take_uses() == [first]
-    recorder.uses_written([first])
+    recorder.mark_uses_written([first])
     clock.now += 59 * SECOND
     recorder.record_use("acme", "token/a")
     assert recorder.take_uses() == []
@@ -61,7 +61,7 @@ def test_the_last_use_of_a_credential_is_written_once_a_minute() -> None:
     recorder.record_use("acme", "token/a")
     last = recorder.take_uses()
     assert last == [first._replace(at=clock.now)]
-    recorder.uses_written(last)
+    recorder.mark_uses_written(last)
     assert recorder.take_uses(every=True) == []
 
 
@@ -117,7 +117,7 @@ def test_what_could_not_be_written_is_taken_again() -> None:
     recorder.record_read("acme", "a", "read", ANN, 1)
     recorder.take()
     recorder.record_read("acme", "b", "read", ANN, 1)
-    recorder.unwritten()
+    recorder.put_back()
     recorder.record_read("acme", "a", "read", ANN, 1)
     (again,) = taken(recorder)
     assert (again.actor, again.calls, recorder.dropped) == ("a", 2, 1)

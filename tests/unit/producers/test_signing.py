@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from mnemolog.domain.codec import command_headers
-from mnemolog.domain.integrity.signatures import flaw, proof_of
+from mnemolog.domain.integrity.signatures import find_signature_flaw, proof_of
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.producers import Away, Invalid, NotAllowed, Publisher
@@ -64,7 +64,7 @@ def said(signer: Signer, at: int) -> str:
     """Sign a command, and return what the log finds wrong with it at a time."""
     headers, value = command_headers("id", "memory.add-memory.v1", "acme", ACTOR), b"{}"
     proof = proof_of({**headers, **signer.headers(headers, value)}, value)
-    return flaw(("id", "memory.add-memory.v1", "acme", ACTOR), proof, at, RULES)
+    return find_signature_flaw(("id", "memory.add-memory.v1", "acme", ACTOR), proof, at, RULES)
 
 
 def answered() -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from mnemolog.domain.ports.queries import Filter, PageEnd, Talk
+from mnemolog.domain.ports.queries import ConversationSpan, Filter, PageEnd
 from mnemolog.projections.queries import StoreQueries
 from tests import wishes
 from tests.effort import scale_examples
@@ -22,17 +22,17 @@ def talks_of(messages):
     groups = {}
     for row in messages:
         groups.setdefault((row["agent"], row["group"]), []).append(row)
-    talks = [Talk(rows[0], rows[-1], len(rows)) for rows in groups.values()]
+    talks = [ConversationSpan(rows[0], rows[-1], len(rows)) for rows in groups.values()]
     return sorted(talks, key=lambda talk: (talk.last["created"], talk.last["id"]), reverse=True)
 
 
-def paged(queries: StoreQueries, wanted: Filter, limit: int) -> list[Talk]:
+def paged(queries: StoreQueries, wanted: Filter, limit: int) -> list[ConversationSpan]:
     """Return all conversations, page by page."""
 
-    async def whole() -> list[Talk]:
-        found: list[Talk] = []
+    async def whole() -> list[ConversationSpan]:
+        found: list[ConversationSpan] = []
         after = None
-        while page := await queries.talks("acme", wanted, limit, after):
+        while page := await queries.list_conversations("acme", wanted, limit, after):
             found += page
             after = PageEnd(page[-1].last["created"], page[-1].last["id"])
         return found

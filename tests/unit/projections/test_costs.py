@@ -46,7 +46,7 @@ def test_lists_during_an_erasure_read_a_page(partitions):
     queries, ann = StoreQueries(store, partitions), Filter(invoker="ann")
     assert [row["content"] for row in asyncio.run(queries.messages("acme", ann, 0, 10))] == ["kept", "new"]
     assert asyncio.run(queries.count_messages("acme", Filter())) == 202
-    talks = asyncio.run(queries.talks("acme", ann, 3))
+    talks = asyncio.run(queries.list_conversations("acme", ann, 3))
     assert [(talk.first["content"], talk.messages) for talk in talks] == [("new", 1), ("kept", 1)]
     assert store.read < 70
     store.read = 0

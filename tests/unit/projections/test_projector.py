@@ -13,7 +13,7 @@ from mnemolog.domain.ports.storage import Applied, Checkpoint
 from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, Position
 from mnemolog.domain.values.view_ops import Op
-from mnemolog.projections.projector import Projector, whole_commands
+from mnemolog.projections.projector import Projector, drop_partial_command
 from mnemolog.projections.views import keys
 from tests.doubles.store import MemoryStore
 from tests.unit.pipeline import Pipeline
@@ -80,27 +80,27 @@ def test_a_full_read_leaves_out_the_command_that_it_may_have_cut() -> None:
     """Whatever the limit cuts off, what is kept ends where a command ends; a shorter read is the end of the log."""
     one, two = [fact(0, n, 3) for n in range(3)], [fact(1, n, 2) for n in range(2)]
     records = [*one, *two]
-    assert [len(whole_commands(records[:limit], limit)) for limit in range(3, 6)] == [3, 3, 5]
-    assert len(whole_commands(records[:4], 5)) == 4
-    assert whole_commands([], 5) == []
+    assert [len(drop_partial_command(records[:limit], limit)) for limit in range(3, 6)] == [3, 3, 5]
+    assert len(drop_partial_command(records[:4], 5)) == 4
+    assert drop_partial_command([], 5) == []
 
 
 def test_erased_ends_of_commands_end_them_all_the_same() -> None:
     """Where erasure took a command's last facts, the next command's first fact ends it: none is cut in two."""
     records = [fact(0, 0, 3), fact(1, 0, 3), fact(1, 1, 3)]
-    assert len(whole_commands(records, 3)) == 1
+    assert len(drop_partial_command(records, 3)) == 1
 
 
 def test_what_belongs_to_no_command_ends_a_batch() -> None:
     """Null records and the control record stand behind whole commands."""
     null = FactRecord("k", {}, None)
-    assert len(whole_commands([fact(0, 0, 1), null], 2)) == 2
-    assert len(whole_commands([fact(0, 0, 1), null, fact(1, 0, 2)], 3)) == 2
+    assert len(drop_partial_command([fact(0, 0, 1), null], 2)) == 2
+    assert len(drop_partial_command([fact(0, 0, 1), null, fact(1, 0, 2)], 3)) == 2
 
 
 def test_one_command_as_large_as_the_read_goes_on() -> None:
     """A read that holds nothing but one command's facts is applied: waiting would be for ever."""
-    assert len(whole_commands([fact(0, n, 9) for n in range(3)], 3)) == 3
+    assert len(drop_partial_command([fact(0, n, 9) for n in range(3)], 3)) == 3
 
 
 def test_no_batch_ends_inside_a_command(monkeypatch: pytest.MonkeyPatch) -> None:

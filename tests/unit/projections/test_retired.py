@@ -37,7 +37,7 @@ def test_a_late_worker_changes_nothing():
             assert await selected.count() == len(expected)
         people = StorePeople(line.store, 4)
         exported = [row for user in "ab" for row in (await people.copy("acme", user))["memories"]]
-        assert len(exported) == await due.older("acme", "memories", line.now) == len(made)
+        assert len(exported) == await due.count_older("acme", "memories", line.now) == len(made)
         return [timer for one in range(4) for timer in await due.timers(one, "expiry", line.now, 0, 99)]
 
     line.project()

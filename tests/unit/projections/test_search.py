@@ -21,7 +21,7 @@ from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors import indexer
 from mnemolog.projections.vectors.freshness import Freshness
-from mnemolog.projections.vectors.indexer import Indexer, Room
+from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.projections.views import keys as names
 from tests import wishes
@@ -412,7 +412,7 @@ async def test_while_others_want_the_cores_few_texts_are_embedded_at_a_time() ->
     plant, story = Plant(embedder=Counting()), given()
     for n in range(150):
         plant.log.tell(story.when(wishes.add_memory(f"{n} {'x' * (n % 3)}")))
-    room = Room(texts=partial(next, iter([16, 16, 64, 16, 64])))
+    room = EmbeddingBudget(texts=partial(next, iter([16, 16, 64, 16, 64])))
     plant.indexer = Indexer(plant.log, plant.store, plant.vectors, plant.embedder, 0, room)
     assert len(await plant.wait_indexed()) == 99  # as many as a search returns at the most
     assert await plant.vectors.count() == 150
@@ -509,7 +509,7 @@ async def test_the_work_on_a_long_text_ends_when_the_server_does() -> None:
     plant, story = Plant(embedder=Gradual()), given()
     plant.log.tell(story.when(wishes.add_memory("10 " + "long " * 2_000)))
     await plant.projected()
-    room = Room(texts=lambda: 16 if plant.embedder.parts < 2 else 0)
+    room = EmbeddingBudget(texts=lambda: 16 if plant.embedder.parts < 2 else 0)
     plant.indexer = Indexer(plant.log, plant.store, plant.vectors, plant.embedder, 0, room)
     assert await plant.indexer.step() == 0
     assert plant.embedder.parts == 2
@@ -572,7 +572,7 @@ async def test_an_indexer_that_is_told_to_stop_leaves_the_rest_for_later() -> No
     for n in range(40):
         plant.log.tell(story.when(wishes.add_memory(f"{n}")))
     await plant.projected()
-    room = Room(texts=partial(next, iter([16, 0])))
+    room = EmbeddingBudget(texts=partial(next, iter([16, 0])))
     plant.indexer = Indexer(plant.log, plant.store, plant.vectors, plant.embedder, 0, room)
     assert await plant.indexer.step() == 0
     assert [len(lot) for lot in plant.embedder.given] == [16]

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog.cli.main import main, parser
-from mnemolog.cli.terminal.parser import as_meant, printable
+from mnemolog.cli.terminal.parser import configure_streams, normalize_arguments
 from tests.unit.runtime.command_line import Run, made
 
 pytestmark = pytest.mark.unit
@@ -34,7 +34,7 @@ pytestmark = pytest.mark.unit
 )
 def test_what_is_meant_is_done(typed: str, meant: str) -> None:
     """Where there is one thing that it can mean; values stay as they are."""
-    assert as_meant(typed.split(), {"serve", "log", "publish", "clients"}) == meant.split()
+    assert normalize_arguments(typed.split(), {"serve", "log", "publish", "clients"}) == meant.split()
 
 
 @pytest.mark.parametrize(
@@ -124,7 +124,7 @@ def test_a_terminal_that_is_not_utf_8_shows_what_it_can(
     """JSON is UTF-8 whatever the terminal is: a program reads it."""
     raw = io.BytesIO()
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(raw, "cp1252"))
-    printable(as_json=as_json)
+    configure_streams(as_json=as_json)
     sys.stdout.write("\U0001f44d café")
     sys.stdout.flush()
     assert raw.getvalue() == printed
@@ -132,5 +132,5 @@ def test_a_terminal_that_is_not_utf_8_shows_what_it_can(
 
 @pytest.mark.parametrize("token", ["-" + "a1" * 21, "--a" + "_b" * 20])
 def test_a_token_may_begin_with_a_dash(token: str) -> None:
-    given = as_meant(["undo", "--of", "x", "--token", token], ["undo"])
+    given = normalize_arguments(["undo", "--of", "x", "--token", token], ["undo"])
     assert parser(given).parse_args(given).token == token

@@ -76,5 +76,5 @@ def test_three_commands_answer_what_was_known_and_who_changed_it(
     assert f"2026-11-18T12:00:02.001000Z  acme/memory/{memory}@1  memory-updated  by client/crm" in since.out
 
     for signed in ((), ("--heads", "./heads", "--trust", key)):
-        check_clock = run(*verify, *signed)
-        assert (check_clock.code, check_clock.out.splitlines()[-1]) == (0, "nothing differs"), check_clock
+        verdict = run(*verify, *signed)
+        assert (verdict.code, verdict.out.splitlines()[-1]) == (0, "nothing differs"), verdict

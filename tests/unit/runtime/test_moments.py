@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from mnemolog.cli.terminal.moments import instant, moment, understood
+from mnemolog.cli.terminal.moments import instant, moment, parse_moment
 from mnemolog.domain.values.times import from_datetime, to_text
 from mnemolog.runtime.settings.settings import BadConfiguration
 
@@ -20,7 +20,7 @@ NOW = from_datetime(datetime(2026, 12, 18, 15, 0, tzinfo=UTC))
 
 def read(text: str, *, until: bool = False, zone: ZoneInfo = BERLIN) -> str:
     """Return the moment as it is written outside, to the second."""
-    return to_text(understood(text, NOW, until=until, zone=zone).at)[:19]
+    return to_text(parse_moment(text, NOW, until=until, zone=zone).at)[:19]
 
 
 @pytest.mark.parametrize(
@@ -124,7 +124,7 @@ def test_whatever_is_written_is_a_time_or_refused() -> None:
     for _ in range(5_000):
         text = "".join(chance.choice(words) for _ in range(chance.randrange(1, 8)))
         try:
-            assert isinstance(understood(text, NOW, until=chance.random() < 0.5, zone=BERLIN).at, int)
+            assert isinstance(parse_moment(text, NOW, until=chance.random() < 0.5, zone=BERLIN).at, int)
         except (ValueError, OverflowError):
             refused += 1
     assert 0 < refused < 5_000

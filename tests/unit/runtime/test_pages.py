@@ -8,7 +8,7 @@ import httpx
 import pytest
 from starlette.responses import PlainTextResponse
 
-from mnemolog.runtime.http_server import for_pages
+from mnemolog.runtime.http_server import allow_origins
 from mnemolog.runtime.settings.loading import load
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
@@ -18,7 +18,7 @@ PAGE = "https://app.example"
 
 def asked(cors: str, method: str, **headers: str) -> httpx.Response:
     """Ask as a browser does for a page."""
-    app = for_pages(PlainTextResponse("answer"), Settings(cors=cors))
+    app = allow_origins(PlainTextResponse("answer"), Settings(cors=cors))
     named = {name.replace("_", "-"): value for name, value in headers.items()}
 
     async def sent() -> httpx.Response:

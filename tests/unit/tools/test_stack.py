@@ -45,7 +45,7 @@ def started(*_):
         print("a process is left" if "launching" in sys.argv and child is None else "stopped", flush=True)
 
 stack.stack = started
-stack.say = lambda *_: print("there", flush=True)
+stack.print_usage = lambda *_: print("there", flush=True)
 sys.exit(stack.main([sys.argv[1]]))
 """
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from mnemolog.audit.log_reader import About
+from mnemolog.audit.log_reader import AuditSubject
 from mnemolog.audit.past.state_at import Moment, PastState, replay_state
-from mnemolog.domain.ports.audit import NotAsked
+from mnemolog.domain.ports.audit import InvalidQuestion
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.projector import Projector, project
@@ -35,7 +35,7 @@ from tests.wishes import (
 pytestmark = pytest.mark.unit
 
 
-def then(line: Pipeline, about: About, moment: Moment) -> PastState:
+def then(line: Pipeline, about: AuditSubject, moment: Moment) -> PastState:
     """Replay what a pipeline's log says."""
     return asyncio.run(replay_state(line.log, line.partitions, about, moment, project))
 
@@ -63,7 +63,7 @@ async def _at_every_moment(seed: int) -> None:
         found: dict[str, Any] = {}
         being_erased = set()
         for tenant in tenants:
-            state = await replay_state(told.log, 1, About(tenant=tenant), Moment(position=position), project)
+            state = await replay_state(told.log, 1, AuditSubject(tenant=tenant), Moment(position=position), project)
             found |= {row.key: row for row in state.rows}
             being_erased |= {lost.stream for lost in state.lost if not lost.versions}
         assert found.keys() <= rows.keys()
@@ -109,7 +109,7 @@ def test_an_update_has_not_happened_before_it() -> None:
     line = Pipeline()
     memory = line.say(add_memory("likes tea"))
     line.say(update_memory(memory, content="likes coffee"))
-    about = About(stream=memory)
+    about = AuditSubject(stream=memory)
     times = [NOON + 1_000, NOON + 2_000]
     assert contents(then(line, about, Moment(time=times[0] - 1))) == []
     assert contents(then(line, about, Moment(time=times[0]))) == ["likes tea"]
@@ -125,18 +125,18 @@ def test_guarantee_7_what_was_erased_since_is_reported_as_erased() -> None:
     kept = line.say(add_memory("kept"))
     gone = line.say(add_memory("a secret"))
     line.say(delete_memory(gone))
-    held = then(line, About(owner=("acme", "bot", "ann")), Moment(time=NOON + 2_000))
+    held = then(line, AuditSubject(owner=("acme", "bot", "ann")), Moment(time=NOON + 2_000))
     line.log.compact(0, nulls=True)
-    found = then(line, About(owner=("acme", "bot", "ann")), Moment(time=NOON + 2_000))
+    found = then(line, AuditSubject(owner=("acme", "bot", "ann")), Moment(time=NOON + 2_000))
     assert [row.fields["id"] for row in found.rows] == [kept]
     assert (held.rows, held.lost) == (found.rows, found.lost), "also while the log still holds it"
     (lost,) = found.lost
     assert not lost.owned, "whose it was is not known any more"
     assert (lost.stream, lost.versions, lost.sure) == (f"acme/memory/{gone}", (0,), True)
     assert (lost.erased.actor, lost.erased.command) == ("client/sb", "command-3")
-    before = then(line, About(tenant="acme"), Moment(time=NOON + 1_500))
+    before = then(line, AuditSubject(tenant="acme"), Moment(time=NOON + 1_500))
     assert before.lost == [], "it was written later"
-    assert then(line, About(tenant="acme"), Moment(time=NOON + 3_000)).lost == [], "it was erased by then"
+    assert then(line, AuditSubject(tenant="acme"), Moment(time=NOON + 3_000)).lost == [], "it was erased by then"
 
 
 def test_guarantee_7_a_message_erased_with_others_is_reported_alone() -> None:
@@ -146,7 +146,7 @@ def test_guarantee_7_a_message_erased_with_others_is_reported_alone() -> None:
     second = line.say(add_message("second")).removeprefix("message/")
     owner = line.say(erase_owner())
     line.say(erase_range("owner", owner))
-    about, moment = About(stream=second), Moment(time=NOON + 2_000)
+    about, moment = AuditSubject(stream=second), Moment(time=NOON + 2_000)
     held = then(line, about, moment)
     line.log.compact(0, nulls=True)
     found = then(line, about, moment)
@@ -157,8 +157,8 @@ def test_guarantee_7_a_message_erased_with_others_is_reported_alone() -> None:
 def test_a_position_is_that_of_one_partition() -> None:
     """Where a tenant lies on several, a position says nothing of the others."""
     told = asyncio.run(Told(1, partitions=2).more(2))
-    with pytest.raises(NotAsked, match="give a time"):
-        asyncio.run(replay_state(told.log, 2, About(tenant="acme"), Moment.parse("0:1"), project))
+    with pytest.raises(InvalidQuestion, match="give a time"):
+        asyncio.run(replay_state(told.log, 2, AuditSubject(tenant="acme"), Moment.parse("0:1"), project))
 
 
 def test_what_lies_around_the_moment_is_not_sure() -> None:
@@ -172,7 +172,7 @@ def test_what_lies_around_the_moment_is_not_sure() -> None:
         line.say(delete_event(space, session, number))
         line.say(erase_range("session", session, f"event/{number}"))
     line.log.compact(0, nulls=True)
-    found = then(line, About(stream=session), Moment(position=Position(0, 2)))
+    found = then(line, AuditSubject(stream=session), Moment(position=Position(0, 2)))
     assert {lost.subject: lost.sure for lost in found.lost} == {"event/0": False, "event/1": False}
     assert [row.kind for row in found.rows] == ["session"]
 
@@ -183,7 +183,7 @@ def test_what_a_deleted_space_hides_is_not_shown() -> None:
     space = line.say(create_space())
     line.say(append_events(space, line.say(create_session(space))))
     line.say(add_message("hello"))
-    about = About(tenant="acme")
+    about = AuditSubject(tenant="acme")
     assert [row.kind for row in then(line, about, Moment()).rows] == ["space", "session", "event", "message"]
     line.say(delete_space(space))
     assert [row.kind for row in then(line, about, Moment()).rows] == ["message"]

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from mnemolog.audit.proof.erasure_receipt import commands_left, scan_partition
+from mnemolog.audit.proof.erasure_receipt import count_kept_commands, scan_partition
 from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.records import Transaction
 from mnemolog.domain.values.streams import stream
@@ -47,7 +47,7 @@ def left(line: Pipeline, name: str, entry: str | None = None) -> int:
 
     async def counted() -> int:
         scan = await scan_partition(line.log, 0, name, slot_in(name.rpartition("/")[2]), entry)
-        return await commands_left(line.log, 0, scan)
+        return await count_kept_commands(line.log, 0, scan)
 
     return asyncio.run(counted())
 

@@ -9,7 +9,7 @@ import pytest
 from mnemolog.audit.log_reader import Differences, pages
 from mnemolog.audit.transfer import copying
 from mnemolog.audit.transfer.copying import PartitionedLog, move
-from mnemolog.audit.verification.chain_walk import Walk
+from mnemolog.audit.verification.chain_walk import ChainCheck
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
@@ -44,7 +44,7 @@ async def heads(log: MemoryLog, partitions: int) -> dict[int, tuple[int, bytes]]
     """Return the head of every slot of a sound log."""
     found, all_heads = Differences(), dict[int, tuple[int, bytes]]()
     for partition in range(partitions):
-        walk = Walk(partition, partitions, found)
+        walk = ChainCheck(partition, partitions, found)
         async for page in pages(log, partition):
             walk.take(page)
         walk.finish()

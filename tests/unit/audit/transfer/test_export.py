@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from mnemolog.audit.transfer.copying import NotEmpty, bring_in
+from mnemolog.audit.transfer.copying import NotEmpty, import_facts
 from mnemolog.audit.transfer.export import ExportManifest, export, open_export, read
 from mnemolog.audit.verification.partition import Check, PartitionReport, verify_partition
 from mnemolog.audit.verification.rederivation import candidates
@@ -66,7 +66,7 @@ def test_an_import_is_the_same_log(tmp_path: Path, here: int, there: int) -> Non
         told = await Told(here, here).more(150)
         first = await exported(told.log, here, tmp_path / "a")
         async with empty(there, tmp_path) as log:
-            assert await bring_in(log, there, tmp_path / "a") == first.facts > 20
+            assert await import_facts(log, there, tmp_path / "a") == first.facts > 20
             await sound(log, there)
             again = await exported(log, there, tmp_path / "b")
             assert (again.sha256, again.heads) == (first.sha256, first.heads)
@@ -76,7 +76,7 @@ def test_an_import_is_the_same_log(tmp_path: Path, here: int, there: int) -> Non
             assert 0 < sum(one.derived for one in results) <= fresh
             last = await exported(log, there, tmp_path / "c")
             back = MemoryLog(lambda: NOON, partitions=here)
-            await bring_in(back, here, tmp_path / "c")
+            await import_facts(back, here, tmp_path / "c")
             assert (await exported(back, here, tmp_path / "d")).heads == last.heads
 
     asyncio.run(told())
@@ -125,11 +125,11 @@ def test_an_interrupted_import_goes_on(tmp_path: Path, monkeypatch: pytest.Monke
         log = MemoryLog(lambda: NOON, partitions=2)
         for commits in (2, 1, len(list(read(tmp_path / "a"))) // 9):
             with pytest.raises(Fenced):
-                await bring_in(Dying(log, commits), 2, tmp_path / "a")
+                await import_facts(Dying(log, commits), 2, tmp_path / "a")
         with pytest.raises(Corrupt, match="not the log that these facts came from"):
             await SequencerLoop(log, lambda: MemorySnapshot(KEY), Rules(), 1, 2).start()
-        await bring_in(log, 2, tmp_path / "a")
-        assert await bring_in(log, 2, tmp_path / "a") == manifest.facts, "done twice changes nothing"
+        await import_facts(log, 2, tmp_path / "a")
+        assert await import_facts(log, 2, tmp_path / "a") == manifest.facts, "done twice changes nothing"
         assert (await exported(log, 2, tmp_path / "b")).sha256 == manifest.sha256
 
     asyncio.run(told())
@@ -143,11 +143,11 @@ def test_an_instance_that_holds_something_is_refused(tmp_path: Path) -> None:
         other = (await Told(7, 1).more(40)).log
         await exported(other, 1, tmp_path / "b")
         with pytest.raises(NotEmpty):
-            await bring_in(other, 1, tmp_path / "a")
+            await import_facts(other, 1, tmp_path / "a")
         log = MemoryLog(lambda: NOON)
-        await bring_in(log, 1, tmp_path / "b")
+        await import_facts(log, 1, tmp_path / "b")
         with pytest.raises(NotEmpty):
-            await bring_in(log, 1, tmp_path / "a")
+            await import_facts(log, 1, tmp_path / "a")
 
     asyncio.run(told())
 
@@ -170,18 +170,18 @@ def test_what_does_not_hold_together_is_not_taken(tmp_path: Path) -> None:
             (tmp_path / "a" / "facts.jsonl").write_bytes(b"".join(changed))
             (tmp_path / "a" / "manifest.json").write_bytes(manifest.text())
             with pytest.raises(Malformed):
-                await bring_in(MemoryLog(lambda: NOON), 1, tmp_path / "a")
+                await import_facts(MemoryLog(lambda: NOON), 1, tmp_path / "a")
             forged = ExportManifest.parse(manifest.text())
             forged.sha256 = _digest(tmp_path / "a" / "facts.jsonl")
             (tmp_path / "a" / "manifest.json").write_bytes(forged.text())
             with pytest.raises(Corrupt):
-                await bring_in(MemoryLog(lambda: NOON), 1, tmp_path / "a")
+                await import_facts(MemoryLog(lambda: NOON), 1, tmp_path / "a")
         (tmp_path / "p").mkdir()
         part = ExportManifest("now", {"tenant": "acme"})
         await export(log, 1, tmp_path / "p", part, lambda record: record.headers["tenant"] == "acme")
         assert open_export(tmp_path / "p").facts == part.facts < manifest.facts
         with pytest.raises(Malformed, match="filtered"):
-            await bring_in(MemoryLog(lambda: NOON), 1, tmp_path / "p")
+            await import_facts(MemoryLog(lambda: NOON), 1, tmp_path / "p")
 
     asyncio.run(told())
 

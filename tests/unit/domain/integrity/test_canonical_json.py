@@ -9,7 +9,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mnemolog.domain.codec import Envelope, decode_command, encode_command
-from mnemolog.domain.integrity.canonical_json import NESTING_LIMIT, canonical, dumps, headers, loads, plain, text
+from mnemolog.domain.integrity.canonical_json import (
+    NESTING_LIMIT,
+    canonical,
+    dumps,
+    dumps_without_fractions,
+    headers,
+    loads,
+    text,
+)
 from tests.effort import scale_examples
 from tests.wishes import add_memory
 
@@ -42,12 +50,12 @@ def test_what_is_read_can_be_written_again(value: Any) -> None:
 @settings(max_examples=scale_examples(200), deadline=None, print_blob=True)
 def test_both_encoders_spell_what_has_no_fractions_alike(value: Any) -> None:
     """The faster one may stand for the other there: the same bytes."""
-    assert plain(value) == dumps(value)
+    assert dumps_without_fractions(value) == dumps(value)
 
 
 def test_neither_encoder_writes_half_a_surrogate_pair() -> None:
     """A ValueError from both."""
-    for encode in (plain, dumps):
+    for encode in (dumps_without_fractions, dumps):
         with pytest.raises(ValueError, match="surrogate"):
             encode({"ce_id": "\ud800"})
 

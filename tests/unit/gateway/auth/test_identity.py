@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mnemolog.gateway.auth.identity import asked_tenant
+from mnemolog.gateway.auth.identity import resolve_token_tenant
 from tests.unit.gateway.fakes import client_row
 
 pytestmark = pytest.mark.unit
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 @given(st.text())
 def test_without_a_zone_the_host_says_nothing(host: str) -> None:
     """A client of tenant T without an identity zone is T's, whatever the host."""
-    assert asked_tenant(client_row(), host) == "acme"
+    assert resolve_token_tenant(client_row(), host) == "acme"
 
 
 @pytest.mark.parametrize(
@@ -52,20 +52,20 @@ def test_without_a_zone_the_host_says_nothing(host: str) -> None:
 )
 def test_with_a_zone_the_first_label_counts(host: str, tenant: str | None) -> None:
     """The zone, an IP and a single label are the provider; another label is a subscriber; the rest is refused."""
-    assert asked_tenant(client_row(identity_zone="provider"), host) == tenant
+    assert resolve_token_tenant(client_row(identity_zone="provider"), host) == tenant
 
 
 def test_subscribers_limit_the_labels() -> None:
     """With a list of subscribers no other label opens anything."""
     client = client_row(identity_zone="provider", subscribers=["globex"])
-    assert asked_tenant(client, "globex.host") == "acme/globex"
-    assert asked_tenant(client, "provider.host") == "acme"
-    assert asked_tenant(client, "initech.host") is None
-    assert asked_tenant(client_row(identity_zone="provider", subscribers=[]), "globex.host") is None
+    assert resolve_token_tenant(client, "globex.host") == "acme/globex"
+    assert resolve_token_tenant(client, "provider.host") == "acme"
+    assert resolve_token_tenant(client, "initech.host") is None
+    assert resolve_token_tenant(client_row(identity_zone="provider", subscribers=[]), "globex.host") is None
 
 
 @given(st.text())
 def test_a_label_never_leaves_the_providers_tenant(host: str) -> None:
     """Whatever the host, the tenant is the client's own or lies below it."""
-    tenant = asked_tenant(client_row(identity_zone="provider"), host)
+    tenant = resolve_token_tenant(client_row(identity_zone="provider"), host)
     assert tenant is None or tenant == "acme" or (tenant.startswith("acme/") and tenant.count("/") == 1)

@@ -8,7 +8,7 @@ import httpx
 import pytest
 from starlette.requests import Request
 
-from mnemolog.gateway.auth.refusals import Refusals
+from mnemolog.gateway.auth.refusals import RefusalLog
 from tests.unit.gateway.fakes import Server
 
 pytestmark = pytest.mark.unit
@@ -28,7 +28,7 @@ def asked(caplog: pytest.LogCaptureFixture, addresses: list[str], server: Server
                 assert (await http.get("/v1/memories")).status_code == 401  # no credential is no guess
         loop = asyncio.get_running_loop()
         for handle in loop._scheduled:  # type: ignore[attr-defined]
-            if "Refusals" in repr(handle):
+            if RefusalLog.__name__ in repr(handle):
                 handle._run()
 
     asyncio.run(story())
@@ -54,11 +54,11 @@ def test_reasons_are_summed_up_too(caplog: pytest.LogCaptureFixture) -> None:
     """Each once, and only a few, so that nobody can fill the log with them."""
 
     async def story() -> None:
-        refusals = Refusals()
+        refusals = RefusalLog()
         request = Request({"type": "http", "client": ("192.0.2.1", 1)})
         for why in ("", "a", "b", "b", "c", "d"):
             refusals.record_refusal(request, why)
-        refusals._tell()
+        refusals._log_summary()
 
     asyncio.run(story())
     assert caplog.messages[-1] == "5 more credentials were refused within 60 s: 5 from 192.0.2.1; a; b; c"

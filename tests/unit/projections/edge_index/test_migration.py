@@ -16,7 +16,7 @@ from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.edge_index.migration import (
     drop_forgotten,
     hand_over,
-    left_beside,
+    list_pending_indexes,
     locate_other_index,
     mark_ready,
     take_over,
@@ -62,9 +62,9 @@ def test_guarantee_7_an_index_that_nobody_takes_over_goes_by_itself(tmp_path: Pa
         os.utime(path, long_ago)
     with lock_folder(worked):
         drop_forgotten(folder)
-        assert set(left_beside(folder)) == {worked, fresh}
+        assert set(list_pending_indexes(folder)) == {worked, fresh}
     drop_forgotten(folder)
-    assert left_beside(folder) == [fresh]
+    assert list_pending_indexes(folder) == [fresh]
     assert identity_in(folder) == Identity("old@1", 2)
 
 

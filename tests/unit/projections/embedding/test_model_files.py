@@ -19,7 +19,7 @@ from mnemolog.projections.embedding.model_files import (
     fetch_files,
     find_builtin,
     folder_of,
-    known_by,
+    identify_model,
     revision_of,
     split,
 )
@@ -104,7 +104,7 @@ def test_a_hubs_name_carries_a_commit() -> None:
 def test_the_default_model_has_one_revision() -> None:
     """It is that of the indexes which earlier versions made, wherever its files come from."""
     assert revision_of(DEFAULT_MODEL) == revision_of(f"{DEFAULT_MODEL}@0.1.0") == "0.1.0"
-    assert known_by(f"{DEFAULT_MODEL}@0.1.0") == f"{DEFAULT_MODEL}@0.1.0"
+    assert identify_model(f"{DEFAULT_MODEL}@0.1.0") == f"{DEFAULT_MODEL}@0.1.0"
     with pytest.raises(WrongFilesError, match=r"0\.2\.0"):
         folder_of(f"{DEFAULT_MODEL}@0.2.0")
 

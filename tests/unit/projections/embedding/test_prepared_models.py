@@ -20,7 +20,14 @@ from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.embedding import minilm, model_hub, prepared_models, torch_export
 from mnemolog.projections.embedding.encoding import encode
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, folder_of
-from mnemolog.projections.embedding.onnx_model import GRAPH, MANIFEST, TOKEN_GRAPH, TOKENIZER, OnnxEmbedder, Unusable
+from mnemolog.projections.embedding.onnx_model import (
+    GRAPH,
+    MANIFEST,
+    TOKEN_GRAPH,
+    TOKENIZER,
+    OnnxEmbedder,
+    UnusableModelError,
+)
 from mnemolog.projections.embedding.prepared_models import folder_for, load, prepare, refusal
 from mnemolog.projections.embedding.torch_export import UnexportableError, samples
 from mnemolog.projections.embedding.torch_model import SentenceTransformerEmbedder
@@ -124,7 +131,7 @@ def test_a_damaged_export_is_not_believed(copy: Path, name: str, damage: str) ->
         file.unlink()
     else:
         os.truncate(own(file), file.stat().st_size // 2)
-    with pytest.raises(Unusable):
+    with pytest.raises(UnusableModelError):
         OnnxEmbedder(copy)
 
 
@@ -134,7 +141,7 @@ def test_weights_that_have_changed_are_noticed(copy: Path) -> None:
     with file.open("r+b") as weights:
         weights.seek(file.stat().st_size - (1 << 20))
         weights.write(np.full(1 << 17, 0.25, dtype=np.float32).tobytes())
-    with pytest.raises(Unusable, match="other vectors"):
+    with pytest.raises(UnusableModelError, match="other vectors"):
         OnnxEmbedder(copy)
 
 
@@ -142,7 +149,7 @@ def test_another_format_is_not_read(copy: Path) -> None:
     """An export of another version of this program says so, and is made anew."""
     said = json.loads((copy / MANIFEST).read_bytes())
     own(copy / MANIFEST).write_text(json.dumps(said | {"format": 99}))
-    with pytest.raises(Unusable, match="format 99"):
+    with pytest.raises(UnusableModelError, match="format 99"):
         OnnxEmbedder(copy)
 
 

@@ -39,7 +39,7 @@ def test_the_newest_remaining_title_counts():
     line.say(add_message())
     for title in ("Trip to Rome", "Draft", None):
         line.project()
-        (talk,) = asyncio.run(StoreQueries(line.store).talks("acme", Filter(invoker="ann"), 10))
+        (talk,) = asyncio.run(StoreQueries(line.store).list_conversations("acme", Filter(invoker="ann"), 10))
         assert talk.title == title
         if titled:
             line.say(delete_message(titled.pop()))

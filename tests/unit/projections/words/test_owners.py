@@ -15,7 +15,7 @@ from mnemolog.domain.values.conditions import parse
 from mnemolog.domain.values.records import START
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore
 from mnemolog.projections.views import keys
-from mnemolog.projections.words.owners import Words
+from mnemolog.projections.words.owners import WordSearch
 from tests.doubles.store import MemoryStore
 from tests.effort import scale_examples
 
@@ -72,7 +72,7 @@ class Owner:
             await self.add()
 
 
-async def said(words: Words, query: str) -> dict[str, tuple[float, bool]]:
+async def said(words: WordSearch, query: str) -> dict[str, tuple[float, bool]]:
     """Return the score of each text, and whether it meets a condition."""
     found = await words.search(0, SCOPE, query, parse({"topic": {"$ne": 1}}))
     assert found.meeting is not None
@@ -90,13 +90,13 @@ def test_what_is_kept_of_texts_answers_as_if_it_were_read_anew(seed: int) -> Non
 
     async def story() -> None:
         owner = Owner(seed)
-        kept = Words(owner.store)
+        kept = WordSearch(owner.store)
         for _ in range(60):
             for _ in range(owner.draws.choice((1, 1, 1, 30))):
                 await owner.something()
             query = " ".join(owner.draws.sample(WORDS, 3))
             found = await said(kept, query)
-            assert found == await said(Words(owner.store), query)
+            assert found == await said(WordSearch(owner.store), query)
             assert found.keys() == set(owner.ids)
 
     asyncio.run(story())
@@ -108,7 +108,7 @@ def test_what_was_replaced_does_not_pile_up(monkeypatch: pytest.MonkeyPatch) -> 
 
     async def story() -> None:
         owner = Owner(0)
-        kept = Words(owner.store)
+        kept = WordSearch(owner.store)
         await owner.add()
         for _ in range(100):
             await owner.change(owner.row(owner.offset))
@@ -122,7 +122,7 @@ def test_a_search_that_is_given_up_spoils_none_after_it() -> None:
 
     async def story() -> None:
         owner = Owner(0)
-        kept = Words(owner.store)
+        kept = WordSearch(owner.store)
         for turns in range(60):
             await owner.add()
             searching = asyncio.create_task(said(kept, "tea"))
@@ -130,12 +130,12 @@ def test_a_search_that_is_given_up_spoils_none_after_it() -> None:
                 await asyncio.sleep(0)
             searching.cancel()
             await asyncio.wait([searching])
-            assert await said(kept, "tea milk") == await said(Words(owner.store), "tea milk")
+            assert await said(kept, "tea milk") == await said(WordSearch(owner.store), "tea milk")
 
     asyncio.run(story())
 
 
-async def is_kept_by_a_check(words: Words) -> bool:
+async def is_kept_by_a_check(words: WordSearch) -> bool:
     await words._owners._check(SCOPE, words._owners._entries[SCOPE])
     return SCOPE in words._owners._entries
 
@@ -145,7 +145,7 @@ async def is_kept_by_a_check(words: Words) -> bool:
 def test_a_check_drops_an_owner_if_a_memory_was_removed(added, also):
     async def story():
         owner = Owner(0)
-        kept = Words(owner.store)
+        kept = WordSearch(owner.store)
         await owner.add()
         await owner.add()
         await said(kept, "tea")
@@ -156,7 +156,7 @@ def test_a_check_drops_an_owner_if_a_memory_was_removed(added, also):
         for _ in range(added):
             await owner.add()
         assert await is_kept_by_a_check(kept) == ("removed" not in also)
-        assert await said(kept, "tea") == await said(Words(owner.store), "tea")
+        assert await said(kept, "tea") == await said(WordSearch(owner.store), "tea")
 
     asyncio.run(story())
 
@@ -164,7 +164,7 @@ def test_a_check_drops_an_owner_if_a_memory_was_removed(added, also):
 def test_a_check_during_a_long_first_read_keeps_its_work(monkeypatch):
     async def story():
         owner = Owner(0)
-        kept, checks = Words(owner.store), []
+        kept, checks = WordSearch(owner.store), []
         await owner.add()
 
         async def check_first(work, *arguments):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from mnemolog.projections.words.scoring import Texts, select_best
+from mnemolog.projections.words.scoring import TermIndex, select_best
 from mnemolog.projections.words.terms import terms
 
 pytestmark = pytest.mark.unit
 
 
-def kept(*lots: list[str]) -> Texts:
+def kept(*lots: list[str]) -> TermIndex:
     """Return texts that came in several lots."""
-    texts = Texts()
+    texts = TermIndex()
     for lot in lots:
         texts.add(lot)
     return texts

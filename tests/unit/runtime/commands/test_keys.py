@@ -10,7 +10,7 @@ import pytest
 
 from mnemolog.cli.main import main
 from mnemolog.domain.codec import Envelope, encode_command
-from mnemolog.domain.integrity.signatures import SigningKey, flaw, proof_of, read_grant
+from mnemolog.domain.integrity.signatures import SigningKey, find_signature_flaw, proof_of, read_grant
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import SECOND, from_text
@@ -171,7 +171,7 @@ def test_a_process_grants_itself_what_it_speaks_as() -> None:
         envelope = Envelope("c", "acme", "client/sb", slot_of("acme", "a", "i"), bytes(32), add_memory())
         record = signatory.encode(envelope)
         said = (envelope.id, envelope.command.TYPE, "acme", "client/sb")
-        assert not flaw(said, proof_of(record.headers, record.value), clock[0], settings.rules())
+        assert not find_signature_flaw(said, proof_of(record.headers, record.value), clock[0], settings.rules())
         grants.append(record.headers["grant"])
     assert len(set(grants)) == 3
     assert signatory.encode(envelope._replace(actor="worker/eraser")).headers["grant"] not in grants

@@ -12,7 +12,7 @@ import pytest
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.edge_index import folder as edge_folder
-from mnemolog.projections.edge_index.migration import left_beside
+from mnemolog.projections.edge_index.migration import list_pending_indexes
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.stores.sqlite import SqliteStore
@@ -21,8 +21,8 @@ from mnemolog.projections.vectors.indexer import Indexer
 from mnemolog.projections.vectors.points import ModelMismatchError
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded import scrubbing
-from mnemolog.runtime.process.progress_bar import Bar
-from mnemolog.runtime.search.index_thread import index_in
+from mnemolog.runtime.process.progress_bar import ProgressBar
+from mnemolog.runtime.search.index_thread import open_folder_index
 from mnemolog.runtime.search.model import load_embedder
 from mnemolog.runtime.settings.settings import Settings
 from tests.unit.runtime.command_line import Run, bring, cut_short, facts
@@ -60,7 +60,7 @@ def started(data: Path, model: str, models: Path) -> tuple[int, int, list[str]]:
         folder = Folder(data)
         log, store = folder.log(), SqliteStore(folder.connection)
         embedder = load_once(model, models)
-        index = index_in(folder, embedder)
+        index = open_folder_index(folder, embedder)
         begun = await index.checkpoint(0) or 0
         indexer = Indexer(log, store, index, embedder)
         while await indexer.step():
@@ -95,12 +95,12 @@ def test_a_server_goes_on_with_the_old_one_meanwhile(
     run: Run, data: Path, ids: list[str], exported_models: Path
 ) -> None:
     """An index that is open is neither read nor replaced; the new one is compared with the texts alone."""
-    held = index_in(Folder(data), HashingEmbedder())
+    held = open_folder_index(Folder(data), HashingEmbedder())
     said = run("vectors", "migrate", "--model", DEFAULT_MODEL)
     assert said.code == 0, said.err
     assert "a server has the old index open" in said.err
     with pytest.raises(Unavailable, match="open in another process"):
-        index_in(Folder(data), load_once(DEFAULT_MODEL, exported_models))
+        open_folder_index(Folder(data), load_once(DEFAULT_MODEL, exported_models))
     assert asyncio.run(held.count()) == len(TEXTS)
     asyncio.run(held.close())
     assert started(data, DEFAULT_MODEL, exported_models)[1] == len(TEXTS)
@@ -113,13 +113,13 @@ def test_what_was_killed_goes_on_and_is_never_taken_over_half(
     monkeypatch.setattr(vectors, "BATCH", 1)
     seen: list[int] = []
 
-    def tell(_: Bar, what: str, done: int, __: int) -> None:
+    def tell(_: ProgressBar, what: str, done: int, __: int) -> None:
         if what == "fill":
             seen.append(done)
         if seen == [1, 2]:
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(Bar, "tell", tell)
+    monkeypatch.setattr(ProgressBar, "update", tell)
     assert run("vectors", "migrate", "--model", DEFAULT_MODEL).code == 130
     with pytest.raises(ModelMismatchError, match="migrate"):
         started(data, DEFAULT_MODEL, exported_models)
@@ -161,7 +161,7 @@ def test_guarantee_7_what_nobody_took_over_is_looked_into_and_can_be_dropped(
     started(data, "hashing", exported_models)
     left = run("audit", "prove-erasure", ids[0], "--key", str(key))
     assert (left.code, json.loads(left.out)["left"]["vectors"]) == (1, 1)
-    (made,) = left_beside(data / "vectors")
+    (made,) = list_pending_indexes(data / "vectors")
     with edge_folder.lock_folder(made):
         unseen = run("audit", "prove-erasure", ids[0], "--key", str(key))
         assert made.name in json.loads(unseen.out)["unseen"][0]

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from mnemolog.domain.ports.audit import NotAsked
+from mnemolog.domain.ports.audit import InvalidQuestion
 from mnemolog.domain.ports.changes import ChangeFilter
 from mnemolog.domain.values.rules import ERASE_LIMIT
 from mnemolog.runtime.console.changes import LogChanges
@@ -147,7 +147,7 @@ def test_who_follows_hears_of_erasures_whatever_he_looks_for() -> None:
 def test_a_cursor_that_is_none_is_refused(cursor: str) -> None:
     """And one of a longer log."""
     feed = changes(Pipeline())
-    with pytest.raises(NotAsked):
+    with pytest.raises(InvalidQuestion):
         asyncio.run(feed.page(ACME, cursor, 10))
-    with pytest.raises(NotAsked):
+    with pytest.raises(InvalidQuestion):
         forwards(feed, "7")

@@ -11,7 +11,7 @@ import pytest
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.records import Position
-from mnemolog.runtime.distributed.commands import Visible
+from mnemolog.runtime.distributed.commands import CheckpointPoller
 from tests.doubles.store import MemoryStore
 
 pytestmark = pytest.mark.unit
@@ -41,12 +41,12 @@ class Watched(MemoryStore):
         await self.apply(0, at.offset if at else 0, (), Checkpoint(offset, Position(0, offset)))
 
 
-def played(story: Callable[[Watched, Visible], Coroutine[Any, Any, None]]) -> Watched:
+def played(story: Callable[[Watched, CheckpointPoller], Coroutine[Any, Any, None]]) -> Watched:
     """Play a story with a store and whoever waits for it; return the store."""
 
     async def play() -> Watched:
         store = Watched()
-        visible = Visible(store)
+        visible = CheckpointPoller(store)
         async with asyncio.timeout(_PATIENCE):
             await story(store, visible)
         await visible.stop()
@@ -58,7 +58,7 @@ def played(story: Callable[[Watched, Visible], Coroutine[Any, Any, None]]) -> Wa
 def test_who_waits_is_told_once_reads_show_it() -> None:
     """Not before; and each at his own position."""
 
-    async def story(store: Watched, visible: Visible) -> None:
+    async def story(store: Watched, visible: CheckpointPoller) -> None:
         first, second = (asyncio.create_task(visible.wait(0, Position(0, at))) for at in (1, 2))
         for _ in range(3):
             await store.looks.get()
@@ -75,7 +75,7 @@ def test_who_waits_is_told_once_reads_show_it() -> None:
 def test_nobody_looks_while_nobody_waits() -> None:
     """A look ends with the last who waits, also one who has given up."""
 
-    async def story(store: Watched, visible: Visible) -> None:
+    async def story(store: Watched, visible: CheckpointPoller) -> None:
         await store.come(1)
         await visible.wait(0, Position(0, 1))
         gone = asyncio.create_task(visible.wait(0, Position(0, 9)))
@@ -91,7 +91,7 @@ def test_nobody_looks_while_nobody_waits() -> None:
 def test_a_store_that_is_away_is_waited_for() -> None:
     """Whoever waits knows how long he will."""
 
-    async def story(store: Watched, visible: Visible) -> None:
+    async def story(store: Watched, visible: CheckpointPoller) -> None:
         store.trouble = [Unavailable("away"), Unavailable("still away")]
         await store.come(1)
         await visible.wait(0, Position(0, 1))
@@ -102,7 +102,7 @@ def test_a_store_that_is_away_is_waited_for() -> None:
 def test_a_store_that_contradicts_itself_is_an_error_for_who_waits() -> None:
     """It is not waited out; and who comes later is looked for anew."""
 
-    async def story(store: Watched, visible: Visible) -> None:
+    async def story(store: Watched, visible: CheckpointPoller) -> None:
         store.trouble = [Corrupt("two checkpoints")]
         await store.come(1)
         with pytest.raises(Corrupt, match="two checkpoints"):

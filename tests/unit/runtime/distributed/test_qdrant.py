@@ -42,9 +42,9 @@ def test_a_collection_is_created_at_the_urls_port_with_its_shards_and_replicas(u
 def test_a_gateway_names_a_qdrant_that_is_down_and_stays_ready():
     async def run(port):
         async with open_remote_search(Settings(model="hashing", qdrant=f"http://127.0.0.1:{port}")) as index:
-            while "Qdrant does not answer" not in index.behind():  # noqa: ASYNC110 -- a condition tells nobody
+            while "Qdrant does not answer" not in index.explain_lag():  # noqa: ASYNC110 -- a condition tells nobody
                 await asyncio.sleep(0.02)
-            assert not index.trouble()
+            assert not index.check_health()
 
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))

@@ -20,7 +20,7 @@ from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.schema import Command
 from mnemolog.runtime.data_folder import Folder, SequencingLock
 from mnemolog.runtime.distributed import sequencing, worker
-from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.hosting.assignment import Assignment
@@ -92,7 +92,7 @@ async def sequenced(data: Path, log: MemoryLog | None = None) -> AsyncIterator[t
     assignment.take_over(Share(), Member())
     snapshots = snapshot_file.SnapshotFolder(data / "snapshots", "")
     async with (
-        sequencing._open_work(Watch(), snapshots, Settings(data=data), log, assignment) as work,
+        sequencing._open_work(Instrumentation(), snapshots, Settings(data=data), log, assignment) as work,
         asyncio.timeout(20),
     ):
         working = asyncio.ensure_future(work(condition))

@@ -21,13 +21,13 @@ from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.first_start import (
     LOCAL,
     address,
-    found_at,
     lacks_credentials,
     needs_first_token,
     print_first_token,
+    publish_address,
 )
 from mnemolog.runtime.embedded.log_loop import LogLoop
-from mnemolog.runtime.http_server import told_when_ready
+from mnemolog.runtime.http_server import announce_search_ready
 from mnemolog.runtime.operator import envelope_of, require_accepted
 from mnemolog.runtime.settings.settings import Settings
 from tests.unit.runtime.command_line import Run, facts
@@ -113,7 +113,7 @@ def test_what_is_printed_names_the_server_that_runs(data: Path, run: Run) -> Non
     new = run("clients", "create", "--tenant", "acme")
     assert new.code == 0
     assert f"{data} was no data folder until now, and no server runs on it" in new.err
-    with found_at(data, URL):
+    with publish_address(data, URL):
         assert address(data) == URL
         served = run("clients", "create", "--tenant", "acme")
         assert (served.code, served.err) == (0, "")
@@ -131,10 +131,10 @@ def test_a_person_is_told_when_search_is_ready(capsys: pytest.CaptureFixture[str
         looked.set()
         return dict(trouble)
 
-    with told_when_ready(reasons):
+    with announce_search_ready(reasons):
         assert looked.wait(10)
     assert capsys.readouterr().out == ""
     trouble.clear()
-    with told_when_ready(reasons):
+    with announce_search_ready(reasons):
         pass
     assert capsys.readouterr().out.startswith("search is ready")

@@ -70,5 +70,5 @@ def test_what_is_given_up_is_out(loop: asyncio.AbstractEventLoop) -> None:
     """Every proposal is handed over once."""
     box = Inbox()
     box.propose([command(loop, name) for name in "pqr"])
-    assert names(list(box.given_up())) == "pqr"
+    assert names(list(box.take_all())) == "pqr"
     assert box.take(0) == []

@@ -88,9 +88,9 @@ def test_the_page_shows_how_each_partition_stands() -> None:
 
     works, waits, silent = PartitionHealth(0, erasing=3), PartitionHealth(1), PartitionHealth(2)
     works.report_caught_up()
-    works.works(10)
-    waits.waits("Redis is away")
-    silent.works(4)
+    works.report_progress(10)
+    waits.report_blocked("Redis is away")
+    silent.report_progress(4)
     text = shown(Metrics(), [LocalRole("projector", [works, waits, silent], end)])
     assert 'mnemolog_partitions{role="projector"} 3.0' in text
     assert 'mnemolog_partition_works{partition="0",role="projector"} 1.0' in text

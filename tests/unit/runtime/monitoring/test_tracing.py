@@ -11,9 +11,9 @@ from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.monitoring.instrumentation import Watch
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.monitoring.tracing import Off, Otel, create_tracing
+from mnemolog.runtime.monitoring.tracing import NullTracing, Otel, create_tracing
 from mnemolog.runtime.settings.settings import BadConfiguration
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.state import State
@@ -37,11 +37,11 @@ def spans() -> InMemorySpanExporter:
 
 
 @pytest.fixture
-def watch(spans: InMemorySpanExporter) -> Watch:
+def watch(spans: InMemorySpanExporter) -> Instrumentation:
     """Return a watch that traces."""
     provider = TracerProvider(shutdown_on_exit=False)
     provider.add_span_processor(SimpleSpanProcessor(spans))
-    return Watch(Otel(provider))
+    return Instrumentation(Otel(provider))
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def watch(spans: InMemorySpanExporter) -> Watch:
 )
 def test_nothing_is_traced_unless_it_is_asked_for(environment: dict[str, str]) -> None:
     """Neither without variables nor against them."""
-    assert isinstance(create_tracing("gateway", environment), Off)
+    assert isinstance(create_tracing("gateway", environment), NullTracing)
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_what_cannot_be_had_is_refused_by_name(environment: dict[str, str]) -> N
         create_tracing("gateway", environment)
 
 
-def test_a_request_continues_the_caller_s_trace(watch: Watch, spans: InMemorySpanExporter) -> None:
+def test_a_request_continues_the_caller_s_trace(watch: Instrumentation, spans: InMemorySpanExporter) -> None:
     """Its span is a child of the caller's, named by the route; what it causes carries the span's own traceparent."""
     request = watch.start_request(CALLER, traced=True)
     request.record_response("POST", "/v1/memories", 201, "the-command")
@@ -91,13 +91,17 @@ def test_a_request_continues_the_caller_s_trace(watch: Watch, spans: InMemorySpa
 
 
 @pytest.mark.parametrize("brought", ["", "00-" + "0" * 32 + "-b7ad6b7169203331-01", SECRET])
-def test_without_a_caller_s_trace_a_request_begins_one(watch: Watch, spans: InMemorySpanExporter, brought: str) -> None:
+def test_without_a_caller_s_trace_a_request_begins_one(
+    watch: Instrumentation, spans: InMemorySpanExporter, brought: str
+) -> None:
     """What is no traceparent counts as none."""
     watch.start_request(brought, traced=True).record_response("GET", "/v1/memories", 200, "")
     assert spans.get_finished_spans()[0].parent is None
 
 
-def test_a_command_is_followed_from_its_decision_to_the_projection(watch: Watch, spans: InMemorySpanExporter) -> None:
+def test_a_command_is_followed_from_its_decision_to_the_projection(
+    watch: Instrumentation, spans: InMemorySpanExporter
+) -> None:
     """Facts carry the command's traceparent, so that each worker's span is a child of who sent the command."""
     sound = encode_command(envelope(CALLER))
     bare = encode_command(envelope(""))

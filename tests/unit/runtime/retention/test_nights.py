@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog.domain.values.times import DAY
-from mnemolog.runtime.retention.nights import Nights, report_nights
+from mnemolog.runtime.retention.nights import NightlyReport, report_nights
 from mnemolog.workers.retention.sweeper import RetentionReport
 from tests.given import NOON
 
@@ -21,7 +21,9 @@ def test_each_night_is_reported_and_none_goes_missing(tmp_path: Path, capsys: py
     path = tmp_path / "nights"
     assert report_nights(path, as_json=False) == 1
     for night in range(3):
-        Nights(path).add(NOON + night * DAY, NOON + night * DAY + 5, RetentionReport({("acme", "memories"): night}))
+        NightlyReport(path).add(
+            NOON + night * DAY, NOON + night * DAY + 5, RetentionReport({("acme", "memories"): night})
+        )
     assert report_nights(path, as_json=False) == 0
     assert "2 memories of acme" in capsys.readouterr().out
     lines = path.read_text().splitlines()
@@ -39,8 +41,10 @@ def test_what_a_legal_hold_has_kept_is_no_night_on_which_nothing_was_due(
 ) -> None:
     """The report names what was due and not deleted."""
     path = tmp_path / "nights"
-    Nights(path).add(NOON, NOON + 5, RetentionReport({}, {("acme", "memories"): 18}))
-    Nights(path).add(NOON + DAY, NOON + DAY + 5, RetentionReport({("acme", "messages"): 2}, {("acme", "memories"): 18}))
+    NightlyReport(path).add(NOON, NOON + 5, RetentionReport({}, {("acme", "memories"): 18}))
+    NightlyReport(path).add(
+        NOON + DAY, NOON + DAY + 5, RetentionReport({("acme", "messages"): 2}, {("acme", "memories"): 18})
+    )
     assert report_nights(path, as_json=False) == 0
     first, second = capsys.readouterr().out.splitlines()
     assert first.endswith("nothing; not deleted: 18 memories of acme")
@@ -50,13 +54,13 @@ def test_what_a_legal_hold_has_kept_is_no_night_on_which_nothing_was_due(
 def test_a_night_on_a_full_disk_is_not_taken_for_tampering(tmp_path: Path) -> None:
     """Its line is written whole or not at all, and again when there is space."""
     path = tmp_path / "nights"
-    Nights(path).add(NOON, NOON + 5, RetentionReport({}))
+    NightlyReport(path).add(NOON, NOON + 5, RetentionReport({}))
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (path.stat().st_size + 20, before[1]))
     try:
         with pytest.raises(OSError, match="No space left"):
-            Nights(path).add(NOON + DAY, NOON + DAY + 5, RetentionReport({}))
+            NightlyReport(path).add(NOON + DAY, NOON + DAY + 5, RetentionReport({}))
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
-    Nights(path).add(NOON + DAY, NOON + DAY + 9, RetentionReport({}))
+    NightlyReport(path).add(NOON + DAY, NOON + DAY + 9, RetentionReport({}))
     assert report_nights(path, as_json=False) == 0

@@ -26,7 +26,7 @@ from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded import scrubbing
 from mnemolog.runtime.process.watermark import Watermark
 from mnemolog.runtime.search import index_thread
-from mnemolog.runtime.search.index_thread import Begun, IndexLag, IndexThread, index_in, kept_in
+from mnemolog.runtime.search.index_thread import Begun, IndexLag, IndexThread, make_lazy_index, open_folder_index
 from mnemolog.runtime.search.model import LazyIndex
 from mnemolog.runtime.settings.settings import Settings
 from tests.unit.runtime.command_line import Run, bring, facts
@@ -69,7 +69,7 @@ def test_an_index_that_stays_behind_is_told_of_until_it_has_caught_up(
     caplog.set_level("INFO")
     late, reasons = IndexLag(3), []
     for behind in (900, 800, 700, 600, 500, 0, 400):
-        late.tell(behind)
+        late.update(behind)
         reasons.append(late.reason)
     assert [bool(reason) for reason in reasons] == [False, False, True, True, True, False, False]
     assert "700 changes" in reasons[2]
@@ -96,7 +96,7 @@ def begin(data: Path) -> Iterator[Callable[..., IndexThread]]:
         await log.close()
 
     def begin(prepared: Begun = nothing, loading: LazyIndex | None = None) -> IndexThread:
-        loading = loading or kept_in(Folder(data), Settings(model="hashing"))
+        loading = loading or make_lazy_index(Folder(data), Settings(model="hashing"))
         begun.append(IndexThread(followed, loading, begun=prepared))
         begun[-1].start()
         return begun[-1]
@@ -139,7 +139,7 @@ def test_an_index_whose_engine_has_failed_is_opened_again(
     soiled = data / "vectors" / "soiled"
     one, two = kept(run, data), kept(run, data)
     some = begin()
-    until(lambda: not some.trouble() and found(some) == {one, two})
+    until(lambda: not some.check_health() and found(some) == {one, two})
     erased(run, data, one)
     until(lambda: found(some) == {two} and not soiled.exists())
     with pytest.raises(Exception, match="WouldBlock"):  # who does not ask for our lock damages files that are open
@@ -148,7 +148,7 @@ def test_an_index_whose_engine_has_failed_is_opened_again(
     until(lambda: found(some) == {two, three})
     erased(run, data, two)
     until(lambda: "cannot be written" in caplog.text)
-    until(lambda: not some.trouble() and found(some) == {three} and not soiled.exists())
+    until(lambda: not some.check_health() and found(some) == {three} and not soiled.exists())
 
 
 def test_an_index_that_is_lost_has_come_nowhere(run: Run, data: Path, begin: Callable[..., IndexThread]) -> None:
@@ -203,8 +203,8 @@ def test_whatever_ends_the_indexing_of_a_partition_it_is_begun_again(
     tries: list[int] = []
     left = kept(run, data)
     some = begin(prepared)
-    until(lambda: some.trouble() == {"search": "the vector index cannot be written"})
-    until(lambda: not some.trouble() and found(some) == {left})
+    until(lambda: some.check_health() == {"search": "the vector index cannot be written"})
+    until(lambda: not some.check_health() and found(some) == {left})
     assert caplog.text.count("trying again") == 2
 
 
@@ -213,8 +213,8 @@ def test_an_index_that_is_open_elsewhere_is_waited_for(run: Run, data: Path, beg
     left = kept(run, data)
     with lock_folder(data / "vectors"):
         some = begin()
-        until(lambda: "open in another process" in some.trouble().get("search", ""))
-    until(lambda: not some.trouble() and found(some) == {left})
+        until(lambda: "open in another process" in some.check_health().get("search", ""))
+    until(lambda: not some.check_health() and found(some) == {left})
 
 
 @pytest.mark.parametrize("during", ["model", "index"])
@@ -232,14 +232,15 @@ def test_an_index_that_is_stopped_while_it_is_loaded_can_be_opened_again(
         return result
 
     loading = LazyIndex(
-        lambda: slowly("model", HashingEmbedder()), lambda model: slowly("index", index_in(Folder(data), model))
+        lambda: slowly("model", HashingEmbedder()),
+        lambda model: slowly("index", open_folder_index(Folder(data), model)),
     )
     first = begin(loading=loading)
     came.wait(30)
     first.stop()
     goes_on.set()
     second = begin()
-    until(lambda: not second.trouble() and found(second) == {left})
+    until(lambda: not second.check_health() and found(second) == {left})
 
 
 def test_an_index_of_another_user_is_told(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -250,4 +251,4 @@ def test_an_index_of_another_user_is_told(data: Path, monkeypatch: pytest.Monkey
 
     monkeypatch.setattr(migration, "take_over", denied)
     with pytest.raises(Unavailable, match=f"{data} cannot be written .*Permission denied.*check its owner"):
-        index_in(Folder(data), HashingEmbedder())
+        open_folder_index(Folder(data), HashingEmbedder())

@@ -42,7 +42,7 @@ def test_who_searches_hears_of_no_file_of_the_server() -> None:
     with pytest.raises(Unready, match="cannot be loaded") as refused:
         asyncio.run(loading.search(Scope("acme", "bot", "ann"), [0.0], 1))
     assert "/srv" not in str(refused.value)
-    assert "/srv/vectors" in loading.trouble()["search"]
+    assert "/srv/vectors" in loading.check_health()["search"]
 
 
 def test_a_query_waits_for_the_model_as_long_as_it_may() -> None:

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.unit
 def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Give the user's folder of prepared models, empty."""
     folder = tmp_path / "cache" / "models"
-    monkeypatch.setattr(model, "users_models", lambda: folder)
+    monkeypatch.setattr(model, "locate_model_cache", lambda: folder)
     return folder
 
 
@@ -67,7 +67,7 @@ def test_another_model_without_pytorch_names_the_command(
     )
     with caplog.at_level(logging.ERROR):
         loading.load()
-    assert 'pip install ".[models]"' in loading.trouble()["search"]
+    assert 'pip install ".[models]"' in loading.check_health()["search"]
     assert 'pip install ".[models]"' in caplog.text
     assert "Traceback" not in caplog.text
 
@@ -83,7 +83,7 @@ def test_a_server_without_the_model_names_the_command(no_files: None, cache: Pat
     """It reaches no hub by itself: whoever runs it decides."""
     loading = LazyIndex(lambda: load_embedder(Settings(data=tmp_path)), lambda _: pytest.fail("none"))
     loading.load()
-    assert "mnemolog models get" in loading.trouble()["search"]
+    assert "mnemolog models get" in loading.check_health()["search"]
 
 
 @pytest.mark.timeout(60)

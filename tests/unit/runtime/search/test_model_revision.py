@@ -11,12 +11,12 @@ import pytest
 from mnemolog.projections.edge_index.folder import Identity
 from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.edge_index.migration import locate_other_index, mark_ready
-from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, as_indexed
+from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, pin_indexed_revision
 from mnemolog.projections.embedding.onnx_model import MANIFEST
 from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.search import model
-from mnemolog.runtime.search.index_thread import kept_in
+from mnemolog.runtime.search.index_thread import make_lazy_index
 from mnemolog.runtime.settings.settings import Settings
 
 pytestmark = pytest.mark.unit
@@ -52,7 +52,7 @@ def index(folder: Path, made_with: str) -> None:
 
 def loaded(data: Path, models: Path, name: str = NAME) -> str:
     """Load model and index as a server does; return the model, or why there is no search."""
-    loading = kept_in(Folder(data), Settings(model=name, models=str(models), data=data))
+    loading = make_lazy_index(Folder(data), Settings(model=name, models=str(models), data=data))
     loading.load()
     if loading.failed:
         return loading.failed
@@ -98,5 +98,5 @@ def test_a_commit_that_cannot_be_had_is_named(data: Path, models: Path, monkeypa
 @pytest.mark.parametrize("name", [DEFAULT_MODEL, "hashing", NEW, "acme/other", "."])
 def test_only_a_name_that_fixes_no_commit_gets_one(name: str) -> None:
     """Others mean the same model on every day."""
-    assert as_indexed(name, [OLD]) == name
-    assert as_indexed(NAME, [f"{DEFAULT_MODEL}@0.1.0", f"{NAME}@main", NEW, OLD]) == NEW
+    assert pin_indexed_revision(name, [OLD]) == name
+    assert pin_indexed_revision(NAME, [f"{DEFAULT_MODEL}@0.1.0", f"{NAME}@main", NEW, OLD]) == NEW

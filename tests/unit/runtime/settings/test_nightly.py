@@ -19,7 +19,7 @@ from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.retention.loop import RetentionLoop, RetentionPorts, build_retention_loop
-from mnemolog.runtime.settings.nightly import LastRunFile, Nightly
+from mnemolog.runtime.settings.nightly import LastRunFile, NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.retention.sweeper import RetentionReport
 
@@ -37,13 +37,13 @@ NOON = from_text("2026-11-21T12:00:00Z")
 )
 def test_the_last_night_is_the_latest_such_time(at: str, now: str, last: str) -> None:
     """The instant itself counts."""
-    assert Nightly(at, "UTC").last(from_text(now)) == from_text(last)
+    assert NightlySchedule(at, "UTC").last(from_text(now)) == from_text(last)
 
 
 def test_a_night_is_local(tmp_path: Path) -> None:
     """Through the change of the clocks, too: 02:30 in Berlin is 01:30 UTC in winter and 00:30 in summer."""
     del tmp_path
-    berlin = Nightly("02:30", "Europe/Berlin")
+    berlin = NightlySchedule("02:30", "Europe/Berlin")
     assert to_text(berlin.last(from_text("2026-01-05T12:00:00Z"))) == "2026-01-05T01:30:00.000000Z"
     assert to_text(berlin.last(from_text("2026-07-05T12:00:00Z"))) == "2026-07-05T00:30:00.000000Z"
 
@@ -52,7 +52,7 @@ def test_a_night_is_local(tmp_path: Path) -> None:
 def test_what_is_no_time_or_zone_is_refused(at: str, zone: str) -> None:
     """When it is read, not at night."""
     with pytest.raises(ValueError, match="time"):
-        Nightly(at, zone)
+        NightlySchedule(at, zone)
 
 
 class Recorded:
@@ -93,7 +93,7 @@ def lived(retention: Any, folder: Path, *times: int) -> Metrics:
 
     async def live() -> None:
         done = LastRunFile(folder / "last-sweep")
-        loop.append(RetentionLoop(retention, Nightly("02:00", "UTC"), done, clock, metrics, pause=0))
+        loop.append(RetentionLoop(retention, NightlySchedule("02:00", "UTC"), done, clock, metrics, pause=0))
         await loop[0].run()
 
     asyncio.run(live())
@@ -212,7 +212,7 @@ def test_guarantee_7_a_vector_index_that_nobody_took_over_goes_at_night(tmp_path
 @pytest.mark.parametrize(("at", "zone"), [("02:30", "Europe/Berlin"), ("00:00", "Asia/Beirut"), ("02:00", "UTC")])
 def test_there_is_one_night_a_day_also_when_clocks_are_changed(at: str, zone: str) -> None:
     """A time that does not exist on a day, or comes twice, is one instant: no night is missed, none comes again."""
-    nightly, half_an_hour = Nightly(at, zone), DAY // 48
+    nightly, half_an_hour = NightlySchedule(at, zone), DAY // 48
     nights = {nightly.last(NOON + number * half_an_hour) for number in range(365 * 48)}
     gaps = [later - one for one, later in itertools.pairwise(sorted(nights))]
     assert len(nights) in {365, 366}

@@ -15,7 +15,7 @@ import pytest
 
 from mnemolog.workers.log import sqlite, sqlite_checkpoint
 from mnemolog.workers.log.sqlite import connect
-from mnemolog.workers.log.sqlite_checkpoint import CheckpointThread, open_on, safe_beside
+from mnemolog.workers.log.sqlite_checkpoint import CheckpointThread, can_checkpoint_concurrently, open_on
 from tests.waiting import until
 
 ENOUGH = sqlite_checkpoint._EVERY
@@ -71,7 +71,7 @@ def test_what_was_committed_comes_into_the_file_and_no_commit_does_it(
 )
 def test_which_sqlite_folds_safely_beside_commits(version: str, *, safe: bool) -> None:
     """As https://sqlite.org/wal.html#walresetbug names them."""
-    assert safe_beside(tuple(map(int, version.split(".")))) is safe
+    assert can_checkpoint_concurrently(tuple(map(int, version.split(".")))) is safe
 
 
 def test_no_sqlite_with_the_bug_folds_while_somebody_writes(path: Path, database: sqlite3.Connection) -> None:
@@ -130,7 +130,7 @@ def test_a_file_stays_whole_while_two_write_and_one_folds(
 def test_commits_fold_by_themselves_only_where_that_is_safe(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A checkpoint of a commit has let go of the writer's lock; a connection that is alone on its file needs none."""
     for safe, alone, folds in ((True, False, True), (False, False, False), (False, True, True)):
-        monkeypatch.setattr(sqlite, "safe_beside", lambda safe=safe: safe)
+        monkeypatch.setattr(sqlite, "can_checkpoint_concurrently", lambda safe=safe: safe)
         with closing(connect(path, durable=False, alone=alone)) as opened:
             assert (opened.execute("PRAGMA wal_autocheckpoint").fetchone()[0] > 0) is folds
 

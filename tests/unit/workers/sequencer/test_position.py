@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.records import CommandRecord, Position
-from mnemolog.workers.sequencer.position import Intake
+from mnemolog.workers.sequencer.position import CommandIntake
 from tests.unit.pipeline import Pipeline
 from tests.wishes import add_memory
 
@@ -28,7 +28,7 @@ def offsets(taken: Iterable[CommandRecord] | None) -> list[int] | None:
 
 def test_what_follows_is_taken_and_duplicates_are_dropped() -> None:
     """A record below the position has been decided: it is neither taken again nor sought."""
-    intake = Intake()
+    intake = CommandIntake()
     assert offsets(intake.admit(0, 0, records(0, 1))) == [0, 1]
     assert offsets(intake.admit(2, 0, records(0, 1, 2, 3))) == [2, 3]
     assert offsets(intake.admit(4, 0, records(2, 3))) == []
@@ -38,7 +38,7 @@ def test_what_follows_is_taken_and_duplicates_are_dropped() -> None:
 
 def test_a_record_beyond_the_position_is_sought_once() -> None:
     """The log is read again from the position; what it missed the first time is taken then, and no hole is counted."""
-    intake = Intake()
+    intake = CommandIntake()
     assert intake.admit(3, 0, records(5)) is None
     assert offsets(intake.admit(3, 0, records(3, 4, 5))) == [3, 4, 5]
     assert intake.holes == 0
@@ -46,7 +46,7 @@ def test_a_record_beyond_the_position_is_sought_once() -> None:
 
 def test_holes_are_counted_only_when_the_same_record_comes_again() -> None:
     """Another record than the one sought for is sought for itself; the same one proves that nothing lies between."""
-    intake = Intake()
+    intake = CommandIntake()
     assert intake.admit(3, 0, records(9)) is None
     assert intake.admit(3, 0, records(5, 6)) is None
     assert intake.holes == 0
@@ -56,7 +56,7 @@ def test_holes_are_counted_only_when_the_same_record_comes_again() -> None:
 
 def test_each_hole_is_sought_for_itself() -> None:
     """What comes before a hole is taken at once, also when that hole was found before, and the holes add up."""
-    intake = Intake()
+    intake = CommandIntake()
     assert offsets(intake.admit(0, 0, records(0, 1, 4, 5, 7))) == [0, 1]
     assert intake.admit(2, 0, records(4, 5, 7)) is None
     assert offsets(intake.admit(2, 0, records(4, 5, 7))) == [4, 5]
@@ -67,7 +67,7 @@ def test_each_hole_is_sought_for_itself() -> None:
 
 def test_deleted_unread_commands_stop_the_partition() -> None:
     """A log that starts beyond the position has lost commands: that is said with both offsets, time and again."""
-    intake = Intake()
+    intake = CommandIntake()
     for _ in range(2):
         with pytest.raises(
             Corrupt, match=r"starts at offset 8, but everything from 3 on is undecided.*MNEMOLOG_ACCEPT_LOST_COMMANDS"
@@ -78,8 +78,8 @@ def test_deleted_unread_commands_stop_the_partition() -> None:
 
 def test_deleted_decided_commands_are_nobodys_loss() -> None:
     """A log that starts exactly at the position has all that is needed, and one that starts before it too."""
-    assert offsets(Intake().admit(8, 8, records(8))) == [8]
-    assert offsets(Intake().admit(8, 7, records(7, 8))) == [8]
+    assert offsets(CommandIntake().admit(8, 8, records(8))) == [8]
+    assert offsets(CommandIntake().admit(8, 7, records(7, 8))) == [8]
 
 
 def test_a_log_full_of_markers_is_decided_whole() -> None:

@@ -22,7 +22,7 @@ from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded import scrubbing
 from mnemolog.runtime.embedded.deployment import DataFolder
 from mnemolog.runtime.process import pool
-from mnemolog.runtime.search.index_thread import index_in
+from mnemolog.runtime.search.index_thread import open_folder_index
 from tests.unit.runtime.command_line import Run, bring, facts
 from tests.wishes import add_memory, delete_memory, update_memory
 
@@ -44,7 +44,7 @@ def memories(run: Run, data: Path) -> list[str]:
 
 def index(data: Path) -> None:
     """Fill the folder's vector index, as a server would."""
-    vectors = index_in(Folder(data), HashingEmbedder())
+    vectors = open_folder_index(Folder(data), HashingEmbedder())
     filled(data, vectors)
     asyncio.run(vectors.close())
 
@@ -244,7 +244,7 @@ def test_an_index_that_a_server_has_open_is_left_alone(
     """It is said, and is no difference; the server goes on to write, erase, flush and search as if nobody had asked."""
     monkeypatch.setattr(vectors_edge, "_SCRUB_SECONDS", 0.0)
     monkeypatch.setattr(scrubbing, "_PATIENCE", 0.0)  # commands would wait for the index to be closed
-    vectors = index_in(Folder(data), HashingEmbedder())
+    vectors = open_folder_index(Folder(data), HashingEmbedder())
     assert isinstance(vectors, EdgeVectors)
     left = set(memories)
     for number in range(3):

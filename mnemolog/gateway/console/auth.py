@@ -26,9 +26,9 @@ from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.auth import oauth
 from mnemolog.gateway.auth.authentication import NOBODY, AuthScheme, authenticate, find_client_principal, has_expired
-from mnemolog.gateway.auth.identity import asked_tenant
+from mnemolog.gateway.auth.identity import resolve_token_tenant
 from mnemolog.gateway.call import Call, Gateway
-from mnemolog.gateway.console.issuer_login import LONGEST, IssuerLogin, Spent
+from mnemolog.gateway.console.issuer_login import LONGEST, IssuerLogin, SpentIds
 from mnemolog.gateway.operations import Operation
 from mnemolog.gateway.responses import Problem, answer, answer_no_content
 from mnemolog.service.context import Principal
@@ -56,7 +56,7 @@ class ConsoleAuth:
         self._gateway = gateway
         self._key = hmac.digest(gateway.settings.token_key, b"mnemolog console session", "sha256")
         self._login = IssuerLogin(gateway)
-        self._over = Spent()
+        self._over = SpentIds()
         """The ids of sessions that were signed out here."""
 
     async def identify_caller(self, gateway: Gateway, request: Request, entrance: AuthScheme) -> Principal:
@@ -66,7 +66,7 @@ class ConsoleAuth:
             return replace(await authenticate(gateway, request, entrance), inspecting=True)
         if entrance == "open":
             return NOBODY
-        found = await self._signed_in(request)
+        found = await self._find_session(request)
         if found is None:
             raise Problem(Failure.UNAUTHENTICATED, "nobody is signed in, or not any more")
         return replace(found[0], inspecting=True)
@@ -98,14 +98,18 @@ class ConsoleAuth:
         if self._gateway.settings.no_auth:
             everybody = await authenticate(self._gateway, call.request, "either")
             return answer(_describe_principal(everybody) | {"open": True})
-        found = await self._signed_in(call.request)
+        found = await self._find_session(call.request)
         if found is None:
             issuer = self._gateway.issuer
             place = {} if issuer is None or issuer.provider is None else {"issuer": issuer.url}
             ways = [*(["link"] if self._gateway.redeem_link else []), *place, "token", "client"]
             return answer({"error": {"code": "401", "message": "nobody is signed in", "ways": ways, **place}}, 401)
         principal, claims = found
-        more = {"speaker": principal.speaker, "by": claims["by"], "until": to_text(_ends(claims) * SECOND)}
+        more = {
+            "speaker": principal.speaker,
+            "by": claims["by"],
+            "until": to_text(_compute_session_end(claims) * SECOND),
+        }
         response = answer(_describe_principal(principal) | more)
         return self._keep(call.request, response, claims)
 
@@ -138,9 +142,9 @@ class ConsoleAuth:
         """End the session, if there is one. Return where to sign out at the issuer, if it was begun there."""
         claims = self._read(call.request)
         if claims is not None:
-            self._over.add(claims["id"], _ends(claims), self._now())
+            self._over.add(claims["id"], _compute_session_end(claims), self._now())
         provider = self._gateway.issuer and self._gateway.issuer.provider
-        out = await provider.way_out() if provider and claims is not None and claims["by"] == "issuer" else None
+        out = await provider.find_logout_url() if provider and claims is not None and claims["by"] == "issuer" else None
         response = answer_no_content() if out is None else answer({"out": out})
         response.delete_cookie(_cookie(call.request), API, httponly=True, samesite="strict")
         return response
@@ -175,7 +179,7 @@ class ConsoleAuth:
         row = await oauth.authenticate_client(
             self._gateway, oauth.ClientCredentials(given["client"].strip(), given["secret"].strip())
         )
-        tenant = None if row is None else asked_tenant(row, request.headers.get("host", ""))
+        tenant = None if row is None else resolve_token_tenant(row, request.headers.get("host", ""))
         if row is None or tenant is None:
             return None
         return {"by": "client", "client": row["id"], "zone": row["tenant"], "made": row["created"], "tenant": tenant}
@@ -204,7 +208,7 @@ class ConsoleAuth:
         opens_as = claims.get("opens_as", "")  # a session may be older than this claim
         return Principal(tenant, claims["actor"], claims["user"], frozenset(claims["rights"]), opens_as)
 
-    async def _signed_in(self, request: Request) -> tuple[Principal, dict[str, Any]] | None:
+    async def _find_session(self, request: Request) -> tuple[Principal, dict[str, Any]] | None:
         claims = self._read(request)
         principal = None if claims is None else await self._principal(claims)
         return None if claims is None or principal is None else (principal, claims)
@@ -216,7 +220,7 @@ class ConsoleAuth:
         except (jwt.PyJWTError, ValueError, RecursionError):
             return None
         now = self._now()
-        over = now >= min(_ends(claims), claims["seen"] + _UNUSED) or claims["id"] in self._over
+        over = now >= min(_compute_session_end(claims), claims["seen"] + _UNUSED) or claims["id"] in self._over
         return None if over else claims
 
     def _keep(self, request: Request, response: Response, claims: dict[str, Any]) -> Response:
@@ -252,7 +256,7 @@ def _describe_principal(principal: Principal) -> dict[str, Any]:
     }
 
 
-def _ends(claims: dict[str, Any]) -> int:
+def _compute_session_end(claims: dict[str, Any]) -> int:
     """Return when a session ends in any case, in seconds."""
     return int(claims["began"]) + (_VOUCHED if claims["by"] == "issuer" else _LONGEST)
 
