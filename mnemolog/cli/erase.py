@@ -95,9 +95,9 @@ def add_erase(parser: argparse.ArgumentParser) -> None:
         command.add_argument("ids", nargs="+", metavar="ID", type=str.lower, help="what to erase")
         add_tenant_option(command, "the tenant of the data")
         _add_erase_options(command, kind)
-    owner = add_subcommand(group, "owner", "all memories and messages of one agent and invoker")
+    owner = add_subcommand(group, "owner", "all memories and messages that one agent stores about one person")
     owner.add_argument("agent", help="the agent")
-    owner.add_argument("invoker", help="the invoker")
+    owner.add_argument("invoker", metavar="user", help="the person")
     add_tenant_option(owner, "the tenant of the data")
     _add_erase_options(owner, "owner")
     tenant = add_subcommand(

@@ -30,6 +30,7 @@ def test_the_page_works_as_typed(tmp_path):
         server.stop()
     assert done.returncode == 0, done.stdout + done.stderr
     assert '"score"' in done.stdout
+    assert done.stdout.count("Ann likes tea.") >= 3  # added, found and listed
     assert "Ann prefers dark mode. ui\n" in done.stdout
     assert done.stdout.count("Ann prefers dark mode.") == 2
     assert done.stdout.endswith("[ 'ann' ]\n")

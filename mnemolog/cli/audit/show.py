@@ -259,8 +259,8 @@ def _add_verb(group: Subcommands, name: str, what: str) -> argparse.ArgumentPars
 
 def _owner(command: argparse.ArgumentParser) -> None:
     command.add_argument("--tenant", help="whose data")
-    command.add_argument("--agent", help="an owner's agent")
-    command.add_argument("--invoker", help="an owner's invoker")
+    command.add_argument("--agent", help="the agent")
+    command.add_argument("--invoker", metavar="USER", help="the person; also called --user")
 
 
 def _show(group: Subcommands) -> None:
