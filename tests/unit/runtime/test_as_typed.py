@@ -98,7 +98,7 @@ def test_what_has_a_place_may_be_named(by_place: str, by_name: str) -> None:
 @pytest.mark.parametrize(
     ("typed", "says"),
     [
-        ("erase owner --agent planner --tenant a", "required: invoker"),
+        ("erase owner --agent planner --tenant a", "required: user"),
         ("erase owner planner ann --agent planner --tenant a", "unrecognized arguments: ann"),
         ("erase owner ann --tenant a --agent", "argument --agent: expected one argument"),
         ("worker --role king", "argument role: invalid choice: 'king'"),
