@@ -3,6 +3,7 @@
 import operator
 import os
 import re
+from collections import defaultdict
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,6 +17,7 @@ from tests.system.reading import list_reads, running, serving, store_ann, store_
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 PARTITIONS = 4
+SAMPLES = 4
 
 
 class Cost(NamedTuple):
@@ -76,20 +78,20 @@ def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
         sent = re.search(r"wchar: (\d+)", Path(f"/proc/{kafka.broker.pid}/io").read_text())[1]
         return Cost(sum(calls.values()), calls.get("cmdstat_scan", 0) + calls.get("cmdstat_keys", 0), int(sent))
 
-    def measure(requests):
-        """Return the least cost of some requests: workers that poll add to it."""
-        costs = []
-        for one in requests:
-            before = read_counters()
-            write(http, *one)
-            costs.append([new - old for new, old in zip(read_counters(), before, strict=True)])
-        return Cost(*map(min, *costs))
+    def measure(request):
+        before = read_counters()
+        write(http, *request)
+        return Cost(*map(operator.sub, read_counters(), before))
 
     def measure_all():
+        """Return each request's least cost. Workers add to it in bursts, so its samples lie apart in time."""
         write(http, "POST", "/v1/memories/search", {"agentID": "assistant", "invokerID": "user-0-0", "query": "x" * 5})
-        costs = {f"{read[1]} {read[2] or ''}".strip(): measure([read] * 2) for read in list_all_reads(ids, erasures)}
-        leavers = [write(http, "POST", "/memories", {"user": user, "text": "x"})["user"] for user in ("cy", "di", "ed")]
-        return costs | {"forget": measure([("DELETE", f"/people/{user}") for user in leavers])}
+        samples = defaultdict(list)
+        for read in list_all_reads(ids, erasures) * SAMPLES:
+            samples[f"{read[1]} {read[2] or ''}".strip()].append(measure(read))
+        leavers = [write(http, "POST", "/memories", {"user": f"leaver-{n}", "text": "x"}) for n in range(SAMPLES)]
+        samples["forget"] = [measure(("DELETE", f"/people/{one['user']}")) for one in leavers]
+        return {name: Cost(*map(min, *costs)) for name, costs in samples.items()}
 
     with running(None, "worker", "all", **settings) as worker, serving(None, "--no-auth", **settings) as http:
         ids = store_ann(http)
