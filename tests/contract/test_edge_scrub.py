@@ -12,7 +12,7 @@ import pytest
 import qdrant_edge as engine
 
 from mnemolog.projections.edge_index.index import EdgeVectors
-from tests.contract.test_vectors import apply, found, identifier, point, reopened, vector
+from tests.contract.points import apply, found, identifier, point, reopened, vector
 from tests.files import find_files
 
 pytestmark = pytest.mark.contract

@@ -12,7 +12,6 @@ import subprocess
 import sys
 import threading
 import time
-import uuid
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -20,13 +19,14 @@ import numpy as np
 import pytest
 import qdrant_edge as engine
 
-from mnemolog.domain.ports.storage import Point, Scope, VectorHit
+from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.edge_index.folder import SHARD
 from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.projections.vectors.points import ModelMismatchError
 from tests import qdrants
+from tests.contract.points import DIMENSION, MODEL, SCOPE, apply, found, identifier, point, reopened, search, vector
 from tests.files import read_files
 
 if TYPE_CHECKING:
@@ -36,9 +36,6 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.contract
 
-DIMENSION = 16
-MODEL = "test@1"
-SCOPE = Scope("acme", "planner", "ada")
 ROOT = Path(__file__).resolve().parents[2]
 
 
@@ -55,42 +52,6 @@ def vectors(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Vectors]
             made = qdrants.vectors(request.param.removeprefix("qdrant-"), MODEL, DIMENSION)
     yield made
     asyncio.run(made.close())
-
-
-def reopened(path: Path) -> EdgeVectors:
-    """Open the folder as its owner would."""
-    return EdgeVectors.open(path, model=MODEL, dimension=DIMENSION)
-
-
-def vector(seed: int) -> list[float]:
-    """Return a vector of any direction and length, the same for the same seed."""
-    values = np.random.default_rng(seed).normal(size=DIMENSION).astype(np.float32)
-    return [float(value) for value in values]
-
-
-def identifier(n: int) -> str:
-    """Return the n-th id: greater n, greater id."""
-    return str(uuid.UUID(int=8 << 76 | 2 << 62 | n))
-
-
-def point(n: int, version: int = 0, scope: Scope = SCOPE, seed: int | None = None) -> Point:
-    """Return the n-th point."""
-    return Point(identifier(n), version, scope, vector(n if seed is None else seed))
-
-
-def apply(vectors: Vectors, points: Sequence[Point] = (), gone: Sequence[str] = (), checkpoint: int = 1) -> None:
-    """Apply a batch to partition 0."""
-    asyncio.run(vectors.apply(0, points, gone, checkpoint))
-
-
-def search(vectors: Vectors, like: Sequence[float], scope: Scope = SCOPE, top: int = 10) -> Sequence[VectorHit]:
-    """Search a scope."""
-    return asyncio.run(vectors.search(scope, like, top))
-
-
-def found(vectors: Vectors, scope: Scope = SCOPE) -> dict[str, int]:
-    """Return the ids and versions that a search of the whole scope finds."""
-    return {hit.id: hit.version for hit in search(vectors, vector(0), scope, 1_000)}
 
 
 def cosine(one: Sequence[float], other: Sequence[float]) -> float:
@@ -522,19 +483,12 @@ def test_a_removal_cut_off_by_a_crash_is_finished_at_open(tmp_path: Path, monkey
     asyncio.run(second.close())
 
 
-WRITER = f"""
-import asyncio, sys, uuid
+WRITER = """
+import asyncio, sys
 from pathlib import Path
-from mnemolog.domain.ports.storage import Point, Scope
-from mnemolog.projections.edge_index.index import EdgeVectors
+from tests.contract.points import identifier, point, reopened
 
-def identifier(n):
-    return str(uuid.UUID(int={uuid.UUID(identifier(0)).int} | n))
-
-def point(n, version):
-    return Point(identifier(n), version, {SCOPE!r}, [n + 1.0] + [1.0] * {DIMENSION - 1})
-
-made = EdgeVectors.open(Path(sys.argv[1]), model={MODEL!r}, dimension={DIMENSION})
+made = reopened(Path(sys.argv[1]))
 for batch in range(100_000):
     first = batch * 10
     gone = [identifier(first - 10)] if batch % 3 == 1 else []

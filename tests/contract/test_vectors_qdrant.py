@@ -21,7 +21,7 @@ from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.qdrant_index.recall import measure_recalls
 from mnemolog.projections.vectors.points import ModelMismatchError
 from tests import qdrants
-from tests.contract.test_vectors import DIMENSION, MODEL, SCOPE, identifier, point, vector
+from tests.contract.points import DIMENSION, MODEL, SCOPE, identifier, point, vector
 from tests.servers_redis import free_port
 from tests.system.sequencers import story
 from tests.web import served
