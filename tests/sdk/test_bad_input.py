@@ -162,10 +162,10 @@ def test_every_example_of_the_document_is_accepted(learning_server: Server, lang
 def test_guarantee_10_a_body_that_is_no_json_object_is_refused_on_every_route(target: Target, raw: bytes) -> None:
     """Broken JSON, numbers out of range, half surrogates, deep nesting, invalid UTF-8, other JSON values."""
     before = target.state()
-    for number, route in enumerate(target.routes, BROKEN.index(raw)):  # so each route meets both types
-        content_type = ("application/json", "text/plain")[number % 2]
-        answer = target.http.send(route.method, route.path, raw, headers={"Content-Type": content_type})
-        assert answer.status_code in {400, 422}, (route.method, route.path, answer.status_code)
+    for route in target.routes:
+        for content_type in ("application/json", "text/plain"):
+            answer = target.http.send(route.method, route.path, raw, headers={"Content-Type": content_type})
+            assert answer.status_code in {400, 422}, (route.method, route.path, answer.status_code)
     assert target.state() == before
 
 
