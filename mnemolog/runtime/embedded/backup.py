@@ -21,7 +21,6 @@ import tarfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
-from importlib.metadata import version
 from pathlib import Path
 from typing import Self
 
@@ -40,6 +39,7 @@ from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention.erasure_list import apply
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.version import read_version
 from mnemolog.workers.log.sqlite import connect
 
 FORMAT = "mnemolog/backup/1"
@@ -145,7 +145,7 @@ def _write_backup(source: Folder, folder: Path, on_progress: OnProgress) -> tupl
         erasures = asyncio.run(write(log, 1, folder / ERASURES, created, on_progress))
     finally:
         asyncio.run(log.close())
-    manifest = BackupManifest(created, version("mnemolog"), facts, digest_of(database, on_progress))
+    manifest = BackupManifest(created, read_version(), facts, digest_of(database, on_progress))
     (folder / MANIFEST).write_bytes(manifest.text())
     return manifest, erasures
 
