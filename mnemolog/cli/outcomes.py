@@ -6,6 +6,7 @@ import argparse
 import asyncio
 import json
 import sys
+from contextlib import aclosing
 from typing import Any
 
 from mnemolog.cli.terminal.options import (
@@ -26,12 +27,14 @@ from mnemolog.runtime.settings.settings import Settings
 
 async def tail(settings: Settings, *, last: int, follow: bool, as_json: bool) -> int:
     """Print the newest outcomes, oldest first; with `follow`, continue until interrupted."""
-    async for heard in deployment(settings).outcomes(last):
-        for one in heard:
-            sys.stdout.write((json.dumps(_outcome_to_json(one), ensure_ascii=False) if as_json else line(one)) + "\n")
-        sys.stdout.flush()
-        if not follow:
-            break
+    async with aclosing(deployment(settings).outcomes(last)) as pages:
+        async for page in pages:
+            for one in page:
+                text = json.dumps(_outcome_to_json(one), ensure_ascii=False) if as_json else line(one)
+                sys.stdout.write(text + "\n")
+            sys.stdout.flush()
+            if not follow:
+                break
     return 0
 
 

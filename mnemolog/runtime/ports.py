@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol, TypedDict
 
@@ -82,8 +82,8 @@ class Deployment(Protocol):
         """
         ...
 
-    def outcomes(self, last: int) -> AsyncIterator[Sequence[PartitionOutcome]]:
-        """Yield the newest outcomes, then new ones as they come, for ever. Raises Unavailable."""
+    def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:
+        """Yield the newest outcomes, then new ones as they come, until it is closed. Raises Unavailable."""
         ...
 
     async def command_ends(self) -> Sequence[int]:

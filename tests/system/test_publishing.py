@@ -23,11 +23,13 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 from deploy.stack.kafka import Broker, CannotStart, libraries
 from mnemolog.cli.main import main
+from mnemolog.cli.outcomes import tail
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.rules import Rules
 from mnemolog.producers import Away, Late, NotAllowed, NotPublished, Publisher, Receipt, TooLarge, TopicMissing
+from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests import wishes
 from tests.brokers import Kafka, mortal
@@ -321,6 +323,19 @@ def test_the_command_line_publishes_and_tails(
     assert main(["outcomes", "tail", "--last", "5", "--json"]) == 0
     shown = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert [(one["status"], one["repeated"]) for one in shown] == [("accepted", True)] * 5
+
+
+def test_tail_closes_its_consumer_before_it_returns(cluster: Cluster) -> None:
+    """Left to the garbage collector, the closing would race with the end of the event loop."""
+    settings = Settings(
+        runtime="kafka", kafka=cluster.servers, partitions=cluster.partitions, topic_prefix=cluster.prefix
+    )
+
+    async def list_tasks_left() -> set[asyncio.Task[Any]]:
+        await tail(settings, last=1, follow=False, as_json=True)
+        return asyncio.all_tasks() - {asyncio.current_task()}
+
+    assert asyncio.run(list_tasks_left()) == set()
 
 
 @pytest.mark.usefixtures("deciding")

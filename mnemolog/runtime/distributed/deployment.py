@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
 from typing import Any
 
@@ -107,10 +107,11 @@ class KafkaDeployment:
 
         return RemoteOperator(self._settings)
 
-    async def outcomes(self, last: int) -> AsyncIterator[Sequence[PartitionOutcome]]:
+    async def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:
         """Yield the newest outcomes, then new ones as they come."""
-        async for records in tail_topic(cluster(self._settings), OUTCOMES, last):
-            yield _decode_outcomes(records)
+        async with aclosing(tail_topic(cluster(self._settings), OUTCOMES, last)) as pages:
+            async for records in pages:
+                yield _decode_outcomes(records)
 
     async def command_ends(self) -> Sequence[int]:
         """Return the high watermarks, once the inbox is forwarded: commands may lie behind an open transaction."""

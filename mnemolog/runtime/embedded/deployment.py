@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from functools import partial
 
@@ -107,7 +107,7 @@ class DataFolder:
 
         return LocalOperator(self._settings, new=new)
 
-    async def outcomes(self, last: int) -> AsyncIterator[Sequence[PartitionOutcome]]:
+    async def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:
         """Yield the newest outcomes, then new ones as they come."""
         log = require_folder(self._settings).log()
         try:
