@@ -62,15 +62,19 @@ class Freshness:
             entries = await self._store.page(partition, index, limit=most + 1, newest_first=True)
             if sum(offset >= reached for offset, _, _ in entries) <= most:
                 fresh = [row for offset, _, row in entries if reached <= offset < before]
-                return len(fresh) - await self._count_indexed(scope, vector, fresh)
+                if missing := await self._find_missing(scope, vector, fresh):
+                    # A memory may have been changed or deleted since it was read, in the index, too.
+                    rows = await self._store.rows(partition, [key for _, key, row in entries if row["id"] in missing])
+                    return sum(row is not None and row["text_version"] == missing[row["id"]] for row in rows)
+                return 0
         return await self._count_behind(partition, index, reached)
 
-    async def _count_indexed(self, scope: Scope, vector: Sequence[float], rows: Sequence[Row]) -> int:
-        """Count the memories that are in the index with their current text."""
+    async def _find_missing(self, scope: Scope, vector: Sequence[float], rows: Sequence[Row]) -> dict[str, int]:
+        """Return, by id, the text versions of these memories that the index lacks."""
         if not rows:
-            return 0
+            return {}
         hits = await self._vectors.search(scope, vector, len(rows), [row["id"] for row in rows])
-        return len({(hit.id, hit.version) for hit in hits} & {(row["id"], row["text_version"]) for row in rows})
+        return dict({(row["id"], row["text_version"]) for row in rows} - {(hit.id, hit.version) for hit in hits})
 
     async def _count_behind(self, partition: int, index: str, reached: int) -> int:
         """Count the memories whose text was set at or after an offset, by binary search."""

@@ -551,6 +551,28 @@ async def test_a_hundred_texts_that_overtook_others_count_as_indexed() -> None:
     assert await Freshness(plant.store, plant.vectors, never).count_missing(0, SCOPE, (1, 0)) == 0
 
 
+@pytest.mark.parametrize("change", [wishes.delete_memory, partial(wishes.update_memory, content="20")])
+def test_a_memory_that_changes_while_it_is_looked_up_is_not_missing(change: Any) -> None:
+    """The views are read before the change and the index after it; a strict search must not take that for a loss."""
+    plant, story = Plant(), given()
+
+    class ChangingVectors(MemoryVectors):
+        async def search(self, *arguments: Any) -> Sequence[VectorHit]:
+            plant.log.tell(story.when(lambda s: change(s.id("memory", 0))))
+            await plant.wait_indexed()
+            return await plant.vectors.search(*arguments)
+
+    async def never(partition: int, offset: int, seconds: float) -> bool:
+        return False
+
+    async def check() -> bool:
+        plant.log.tell(story.when(wishes.add_memory("10")))
+        await plant.wait_indexed()
+        return await Freshness(plant.store, ChangingVectors(2), never).holds(0, SCOPE, plant.indexer.offset, (1, 0))
+
+    assert asyncio.run(check())
+
+
 @told
 async def test_what_is_deleted_leaves_the_index_before_others_have_come_in() -> None:
     """A removal overtakes all texts that were written before it."""
