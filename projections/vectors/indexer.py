@@ -134,7 +134,7 @@ class Indexer:
         read = await self._log.facts(self._partition, self.offset, BATCH)
         records = _take_within([record for record in read if record.offset < end], _BATCH_CHARACTERS, _work)
         if not records:
-            if read or await self._has_only_markers_before(end):
+            if read or await self._has_only_markers(self.offset, end):
                 self.offset, self.behind = end, 0
             return 0
         begun = time.monotonic()
@@ -167,11 +167,9 @@ class Indexer:
             await self._look_ahead(end)
         return len(records)
 
-    async def _has_only_markers_before(self, end: int) -> bool:
+    async def _has_only_markers(self, start: int, end: int) -> bool:
         """Tell whether no record is left. Views pass the marker that ends Kafka's log, and so must the index."""
-        return await self._log.end(self._partition) >= end and not await self._log.facts(
-            self._partition, self.offset, 1
-        )
+        return await self._log.end(self._partition) >= end and not await self._log.facts(self._partition, start, 1)
 
     async def _locate(self) -> None:
         """Continue at the index's checkpoint.
@@ -223,6 +221,9 @@ class Indexer:
             read = await self._log.facts(self._partition, self._looked, _LOOK)
             records = [record for record in read if record.offset < end]
             if not records:
+                # Not asked again: on Kafka, the next batch would wait for the long poll that an empty read leaves.
+                if read or await self._has_only_markers(self._looked, end):
+                    self._looked = end
                 return
             texts, gone = changes(records)
             short = {one: said for one, said in texts.items() if len(said[-1]) <= _SHORT}
@@ -321,7 +322,7 @@ def _take_within(items: Sequence[_Sized], most: int, size: Callable[[_Sized], in
 
 def _work(record: FactRecord) -> int:
     """Return about how many characters of a fact are to be embedded, estimated from its size."""
-    return max(0, min(len(record.value or b""), EMBEDDED) - _FRAME)
+    return max(0, min(len(record.value or b""), EMBEDDED) - _FRAME) if "/memory/" in record.key else 0
 
 
 def _take_few_per_owner(texts: Iterable[_Text]) -> list[_Text]:

@@ -618,3 +618,42 @@ async def test_an_index_is_not_behind_by_the_marker_at_the_end_of_the_log():
     while await indexer.step():
         pass
     assert (indexer.offset, indexer.behind) == (2, 0)
+
+
+@told
+async def test_a_backlog_is_indexed_without_asking_again_for_the_marker_at_its_end():
+    """On Kafka, a read that finds nothing leaves a long poll behind, and the next batch waits for it."""
+    empty_reads = []
+
+    class MarkedFacts(Facts):
+        async def facts(self, partition, start, limit):
+            if start >= len(self.records):
+                empty_reads.append(start)
+            return await super().facts(partition, start, limit)
+
+        async def end(self, partition):
+            return await super().end(partition) + 1
+
+    plant, story = Plant(), given()
+    for n in range(80):
+        plant.log.tell(story.when(wishes.add_memory(f"{n} " + "x" * 2_000)))
+    await plant.projected()
+    await plant.store.apply(0, 80, (), Checkpoint(81, START))
+    log = MarkedFacts()
+    log.records = plant.log.records
+    following = Indexer(log, plant.store, plant.vectors, plant.embedder)
+    batches = 0
+    while await following.step():
+        batches += 1
+    assert len(await plant.vectors.search(SCOPE, (1, 0), 99)) == 80
+    assert len(empty_reads) <= 4 < batches / 4
+
+
+@told
+async def test_messages_do_not_shorten_a_batch():
+    """The indexer embeds none of them."""
+    plant, story = Plant(), given()
+    for _ in range(50):
+        plant.log.tell(story.when(wishes.add_message("x" * 2_000)))
+    await plant.projected()
+    assert await plant.indexer.step() == 50
