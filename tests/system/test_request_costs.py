@@ -14,6 +14,7 @@ from mnemolog.domain.values.ids import slot_of
 from mnemolog.gateway.app import operations
 from tests.servers_redis import RedisServer
 from tests.system.reading import list_reads, running, serving, store_ann, store_session, write
+from tests.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 PARTITIONS = 4
@@ -83,9 +84,14 @@ def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
         write(http, *request)
         return Cost(*map(operator.sub, read_counters(), before))
 
+    def is_indexed():
+        gaps = re.findall(r'^mnemolog_gap_records\{.*role="vectors".*\} (.+)$', http.get("/metrics").text, re.MULTILINE)
+        return gaps == ["0.0"] * PARTITIONS
+
     def measure_all():
-        """Return each request's least cost. Workers add to it in bursts, so its samples lie apart in time."""
+        """Return each request's least cost: the polling of sequencer and projector adds a little to some samples."""
         write(http, "POST", "/v1/memories/search", {"agentID": "assistant", "invokerID": "user-0-0", "query": "x" * 5})
+        until(is_indexed, 0.2)  # or the facts that the index still reads would be counted
         samples = defaultdict(list)
         for read in list_all_reads(ids, erasures) * SAMPLES:
             samples[f"{read[1]} {read[2] or ''}".strip()].append(measure(read))
@@ -93,7 +99,12 @@ def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
         samples["forget"] = [measure(("DELETE", f"/people/{one['user']}")) for one in leavers]
         return {name: Cost(*map(min, *costs)) for name, costs in samples.items()}
 
-    with running(None, "worker", "all", **settings) as worker, serving(None, "--no-auth", **settings) as http:
+    # No retention worker: its rounds, every five seconds, cost more than most requests and would be counted as theirs.
+    with (
+        running(None, "worker", "sequencer", **settings),
+        running(None, "worker", "projector", **settings) as projector,
+        serving(None, "--no-auth", **settings) as http,
+    ):
         ids = store_ann(http)
         write(http, "POST", "/memories", {"user": "bob", "text": "x"})
         memory = write(http, "POST", "/memories", {"user": "ann", "text": "x"})["id"]
@@ -103,8 +114,8 @@ def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
         small = measure_all()
         store_others(http, ids["space"], range(8, 80))
         large = measure_all()
-        worker.terminate()
-        worker.wait()
+        projector.terminate()
+        projector.wait()
         client.delete(f"{prefix}mnemolog:1:{{p{(slot_of('local', 'assistant', 'ann') + 1) % PARTITIONS}}}:at")
         statuses = [http.get(path).status_code for path in ("/people", f"/memories/{ids['memory']}", "/health/ready")]
         assert statuses == [503, 200, 200], "a lost partition stops no other"
