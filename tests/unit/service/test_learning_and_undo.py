@@ -1,14 +1,17 @@
 """Learning and undo at the service: failures, crashes, rights, limits and cost."""
 
+import asyncio
 import contextlib
 import random
 import threading
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
 from mnemolog.audit import fact_index
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import NoIndex
@@ -281,13 +284,21 @@ def test_rights_and_limits_of_undo(call, context, learn, writer, texts, monkeypa
         assert error.value.reason == reason
 
 
-def test_learning_and_previews_read_the_same_beside_ten_times_the_data(call, say, learn, writer, parts, monkeypatch):
-    store, read, thread = parts.core.store, [], threading.current_thread()
+def is_in_use_case():
+    """Tell a use case's reads from those of the workers' threads and of the cache's regular check."""
+    in_main_thread = threading.current_thread() is threading.main_thread()
+    return in_main_thread and asyncio.current_task().get_name() != "mnemolog-owner-cache"
+
+
+def test_learning_and_previews_read_the_same_beside_ten_times_the_data(
+    call, run, say, learn, writer, parts, monkeypatch
+):
+    store, read = parts.core.store, []
 
     def count(function, *, anywhere=False):
         async def counted(*args, **kwargs):
             found = await function(*args, **kwargs)
-            read.append(len(found) * (anywhere or threading.current_thread() is thread))
+            read.append(len(found) * (anywhere or is_in_use_case()))
             return found
 
         return counted
@@ -295,11 +306,15 @@ def test_learning_and_previews_read_the_same_beside_ten_times_the_data(call, say
     for name in ("page", "rows", "names", "offsets"):
         monkeypatch.setattr(store, name, count(getattr(store, name)))
     monkeypatch.setattr(fact_index, "read_at", count(fact_index.read_at, anywhere=True))
+    # Those who share a slot share its indexes, and the tenant is a random one.
+    find_slot = partial(slot_of, writer("me").tenant, "assistant")
+    crowd = next(name for name in "abcdef" if find_slot(name) not in {find_slot("ann"), find_slot("bob")})
     costs = []
     for user, others in (("ann", 20), ("bob", 180)):
-        say(*["I like tea."] * others, user="crowd")
-        call("memories.add_many", memories=[{"text": "I like tea.", "user": "crowd", "conversation": "chat"}] * others)
-        call("memories.add", writer(user), text="Hates tea.", user=user)
+        say(*["I like tea."] * others, user=crowd)
+        call("memories.add_many", memories=[{"text": "I like tea.", "user": crowd, "conversation": "chat"}] * others)
+        assert call("memories.add", writer(user), text="Hates tea.", user=user)["agent"] == "assistant"
+        assert run(parts.index.wait_indexed(0, parts.core.projected.at, 60))  # or its search polls
         read.clear()
         learn("I like tea.", user=user)
         for conditions in ({"conversation": "chat", "user": user}, {"writer": user}):
@@ -314,6 +329,12 @@ def test_a_search_does_not_read_what_a_large_undo_has_retired(call, parts, monke
     call("memories.search", query="junk", user="ann", strict=True)
     call("undo.apply", conversation="bad", user="ann")
     rows, read = parts.core.store.rows, []
-    monkeypatch.setattr(parts.core.store, "rows", lambda at, keys: read.extend(keys) or rows(at, keys))
+
+    async def count_rows(partition, keys):
+        if is_in_use_case():
+            read.extend(keys)
+        return await rows(partition, keys)
+
+    monkeypatch.setattr(parts.core.store, "rows", count_rows)
     assert [hit["text"] for hit in call("memories.search", query="junk", user="ann")["items"]] == ["Likes tea."]
-    assert len(read) < 10
+    assert 0 < len(read) < 10
