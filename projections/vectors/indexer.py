@@ -156,7 +156,7 @@ class Indexer:
         points += [self._ahead[one.id] for one in wanted if self._is_ahead(one)]
         self.offset = records[-1].offset + 1
         # Move the checkpoint even without points: a search may wait for a text that is gone or cannot be embedded.
-        if any("/memory/" in record.key for record in records) or self.offset - self._stored > _CHECKPOINT_EVERY:
+        if any(map(_is_about_memory, records)) or self.offset - self._stored > _CHECKPOINT_EVERY:
             await self._vectors.apply(self._partition, points, sorted(gone), self.offset)
             self._stored = self.offset
         for identifier in gone | {one.id for one in wanted if self._is_ahead(one)}:
@@ -320,9 +320,13 @@ def _take_within(items: Sequence[_Sized], most: int, size: Callable[[_Sized], in
     return taken
 
 
+def _is_about_memory(record: FactRecord) -> bool:
+    return "/memory/" in record.key
+
+
 def _work(record: FactRecord) -> int:
     """Return about how many characters of a fact are to be embedded, estimated from its size."""
-    return max(0, min(len(record.value or b""), EMBEDDED) - _FRAME) if "/memory/" in record.key else 0
+    return max(0, min(len(record.value or b""), EMBEDDED) - _FRAME) if _is_about_memory(record) else 0
 
 
 def _take_few_per_owner(texts: Iterable[_Text]) -> list[_Text]:

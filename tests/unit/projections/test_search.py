@@ -634,16 +634,13 @@ async def test_a_backlog_is_indexed_without_asking_again_for_the_marker_at_its_e
         async def end(self, partition):
             return await super().end(partition) + 1
 
-    plant, story = Plant(), given()
+    plant, story = Plant(log=MarkedFacts()), given()
     for n in range(80):
         plant.log.tell(story.when(wishes.add_memory(f"{n} " + "x" * 2_000)))
     await plant.projected()
-    await plant.store.apply(0, 80, (), Checkpoint(81, START))
-    log = MarkedFacts()
-    log.records = plant.log.records
-    following = Indexer(log, plant.store, plant.vectors, plant.embedder)
+    empty_reads.clear()  # the projector's
     batches = 0
-    while await following.step():
+    while await plant.indexer.step():
         batches += 1
     assert len(await plant.vectors.search(SCOPE, (1, 0), 99)) == 80
     assert len(empty_reads) <= 4 < batches / 4
