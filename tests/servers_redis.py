@@ -15,6 +15,8 @@ import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 
@@ -23,9 +25,11 @@ from deploy.stack.redis_program import redis_program
 from tests import containers
 from tests.containers import skip_or_fail
 from tests.used_servers import note_server
+from tests.waiting import until
 
 NAMED = "MNEMOLOG_TEST_REDIS"
 SLOTS = 16_384
+_BUS_OFFSET = 10_000
 
 
 @cache
@@ -115,28 +119,41 @@ def shared_redis() -> str:
     return server.url
 
 
+@contextmanager
+def run_cluster() -> Iterator[str]:
+    """Run three nodes that have a third of the slots each, and yield the URL of the first."""
+    with ExitStack() as stack:
+        nodes: dict[int, RedisServer] = {}
+        for number in range(3):
+            port = free_port()
+            node = nodes[port] = RedisServer("--cluster-enabled", "yes", port=port)
+            stack.callback(node.remove)
+            # With equal epochs, a slot that moves before the nodes have settled them may end up without an owner.
+            assert node.ask("CLUSTER", "SET-CONFIG-EPOCH", str(number + 1)) == "+OK"
+            slots = range(SLOTS * number // 3, SLOTS * (number + 1) // 3)
+            for at in range(0, len(slots), 500):
+                assert node.ask("CLUSTER", "ADDSLOTS", *map(str, slots[at : at + 500])) == "+OK"
+        first, *others = nodes
+        for port in others:
+            assert nodes[first].ask("CLUSTER", "MEET", "127.0.0.1", str(port)) == "+OK"
+        until(lambda: all(node.ask("SET", "up", "1").startswith(("+OK", "-MOVED")) for node in nodes.values()))
+        yield f"redis://127.0.0.1:{first}"
+
+
 @cache
 def shared_cluster() -> str:
-    """Return the URL of the first of three nodes, for the whole run, that have a third of the slots each."""
-    ports = [free_port() for _ in range(3)]
-    nodes = [RedisServer("--cluster-enabled", "yes", port=port) for port in ports]
-    for number, node in enumerate(nodes):
-        atexit.register(node.remove)
-        slots = range(SLOTS * number // 3, SLOTS * (number + 1) // 3)
-        for at in range(0, len(slots), 500):
-            assert node.ask("CLUSTER", "ADDSLOTS", *map(str, slots[at : at + 500])) == "+OK"
-    for port in ports[1:]:
-        assert nodes[0].ask("CLUSTER", "MEET", "127.0.0.1", str(port)) == "+OK"
-    while not all(node.ask("SET", "up", "1").startswith(("+OK", "-MOVED")) for node in nodes):
-        time.sleep(0.05)
-    return f"redis://127.0.0.1:{ports[0]}"
+    """Return the URL of one cluster for the whole run, in which nobody moves a slot."""
+    stack = ExitStack()
+    atexit.register(stack.close)
+    return stack.enter_context(run_cluster())
 
 
 def free_port() -> int:
-    """Return a port that nobody listens on, low enough that a cluster's bus port above it exists."""
+    """Return a port that is free, as is the port of a cluster's bus above it."""
     while True:
-        with socket.socket() as probe:
+        with socket.socket() as probe, socket.socket() as bus:
             probe.bind(("127.0.0.1", 0))
             port: int = probe.getsockname()[1]
-        if port < 55_000:
-            return port
+            with suppress(OSError, OverflowError):
+                bus.bind(("127.0.0.1", port + _BUS_OFFSET))
+                return port

@@ -30,8 +30,16 @@ from redis.asyncio.connection import AbstractConnection
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.crc import key_slot
+from redis.exceptions import (
+    AskError,
+    MovedError,
+    NoScriptError,
+    ReadOnlyError,
+    RedisError,
+    ResponseError,
+    TryAgainError,
+)
 from redis.exceptions import ConnectionError as LostConnection
-from redis.exceptions import MovedError, NoScriptError, ReadOnlyError, RedisError, ResponseError
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 
@@ -242,6 +250,8 @@ def _explain_error(error: Exception) -> Exception:
         return Corrupt(f"Redis has other data under mnemolog's keys ({text}): run mnemolog projections rebuild")
     if isinstance(error, ReadOnlyError):
         return Unavailable(f"the state store (Redis) is a replica ({text}): MNEMOLOG_REDIS must lead to the master")
+    if isinstance(error, AskError | TryAgainError) or "non local key" in text:  # a MovedError is an AskError
+        text = f"the partition is on another node of the cluster, or moving there ({text})"
     kind = SlotMovedError if isinstance(error, MovedError) else Unavailable
     return kind(f"the state store (Redis) cannot answer: {text}; try again shortly")
 

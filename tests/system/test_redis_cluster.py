@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import Sequence
+import random
+import time
+from collections.abc import AsyncIterator, Sequence
+from operator import methodcaller
 
 import pytest
 from redis.asyncio import Redis
@@ -16,27 +18,40 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.rebuild import Rebuild
 from mnemolog.projections.redis_store.client import RedisTransport, connect
+from mnemolog.projections.redis_store.plan import PartitionKeys
+from tests.contract.test_store import story
 from tests.contract.test_store_redis import same_answers, same_store
 from tests.doubles.store import MemoryStore
 from tests.histories import Told
 from tests.redis_stores import Corner
-from tests.servers_redis import SLOTS, free_port, shared_cluster
+from tests.servers_redis import SLOTS, free_port, run_cluster, shared_cluster
 
 pytestmark = pytest.mark.system
 N = 4
 
 
+@pytest.fixture
+def cluster():
+    """A cluster for one move: the next would have to wait until all nodes have heard of this one."""
+    with run_cluster() as url:
+        yield url
+
+
 async def project(projectors: Sequence[Projector]) -> None:
-    """Project to the log's end as workers do: after trouble, again."""
+    """Project to the log's end as workers do: after trouble, again. Trouble that lasts a minute is raised."""
+    deadline = time.monotonic() + 60
     for projector in projectors:
         working = 1
         while working:
-            with contextlib.suppress(Unavailable):
+            try:
                 working = await projector.step()
+            except Unavailable:
+                if time.monotonic() > deadline:
+                    raise
 
 
-async def move(url: str, slot: int) -> None:
-    """Have a slot, with all that is in it, moved from the node that has it to another."""
+async def move_in_steps(url: str, slot: int, size: int, *, last: str = "") -> AsyncIterator[None]:
+    """Move a slot's keys to another node, shuffled and with `last` at the end. Yield after each `size` of them."""
     async with Redis.from_url(url, decode_responses=True) as first:
         nodes = await first.execute_command("CLUSTER NODES")  # type: ignore[no-untyped-call]
     here, there = sorted(nodes, key=lambda one: not any(int(a) <= slot <= int(b) for a, b in nodes[one]["slots"]))[:2]
@@ -45,25 +60,30 @@ async def move(url: str, slot: int) -> None:
     async with Redis.from_url(f"redis://{here}") as source, Redis.from_url(f"redis://{there}") as target:
         await target.execute_command("CLUSTER SETSLOT", slot, "IMPORTING", names[here])  # type: ignore[no-untyped-call]
         await source.execute_command("CLUSTER SETSLOT", slot, "MIGRATING", names[there])  # type: ignore[no-untyped-call]
-        while keys := await source.execute_command("CLUSTER GETKEYSINSLOT", slot, 100):  # type: ignore[no-untyped-call]
-            await source.execute_command("MIGRATE", host, port, "", 0, 5_000, "KEYS", *keys)  # type: ignore[no-untyped-call]
+        while keys := await source.execute_command("CLUSTER GETKEYSINSLOT", slot, 10_000):  # type: ignore[no-untyped-call]
+            keys.sort(key=lambda key: (key == last, random.Random(key.partition("}")[2]).random()))
+            await source.execute_command("MIGRATE", host, port, "", 0, 5_000, "KEYS", *keys[:size])  # type: ignore[no-untyped-call]
+            yield
         for node in (target, source):
             await node.execute_command("CLUSTER SETSLOT", slot, "NODE", names[there])  # type: ignore[no-untyped-call]
 
 
-def test_guarantee_6_views_in_a_cluster_are_what_the_log_says() -> None:
+async def move(url: str, slot: int) -> None:
+    """Move a slot without a pause."""
+    async for _ in move_in_steps(url, slot, 100):
+        pass
+
+
+@story
+async def test_guarantee_6_views_in_a_cluster_are_what_the_log_says(cluster: str) -> None:
     """Filled, rebuilt beside the live ones, and with a partition that moves to another node while all go on."""
-    asyncio.run(_told(shared_cluster()))
-
-
-async def _told(url: str) -> None:
-    history, corner = await Told(31, N).more(200), Corner(url)
+    history, corner = await Told(31, N).more(200), Corner(cluster)
     store, reader = corner.store(), corner.store()
     projectors = [Projector(history.log, store, p) for p in range(N)]
     await project(projectors)
     assert (await Rebuild(history.log, corner.versions(), corner.store, N).run()).flipped
     assert await corner.keys("1") == []
-    moving = asyncio.create_task(move(url, key_slot(b"{p1}")))
+    moving = asyncio.create_task(move(cluster, key_slot(b"{p1}")))
     while not moving.done():
         await history.more(5)
         await project(projectors)
@@ -76,22 +96,41 @@ async def _told(url: str) -> None:
         reader.expect(p, await history.log.end(p))
     await same_store(corner, reader, memory, N)
     await same_answers(StoreQueries(reader, N), StoreQueries(memory, N))
-    await corner.clear()
     await corner.close()
 
 
-def test_a_node_that_has_gone_is_forgotten() -> None:
+@story
+async def test_a_read_of_a_partition_that_has_half_moved_is_right_or_refused_with_the_cause(cluster: str) -> None:
+    """Rows and indexes leave the node one by one. The checkpoint, which vouches for them, stays."""
+    history, corner, memory = await Told(31, 1).more(40), Corner(cluster), MemoryStore()
+    store = corner.store()
+    await project([Projector(history.log, store), Projector(history.log, memory)])
+    indexes = [name for name, _ in await memory.names(0, "")]
+    reads = [methodcaller("names", 0, "")]
+    reads += [methodcaller(read, 0, index) for index in indexes for read in ("page", "count")]
+    right, refusals = 0, set()
+    checkpoint = PartitionKeys(corner.app, "1", 0).checkpoint
+    async for _ in move_in_steps(cluster, key_slot(checkpoint.encode()), 1, last=checkpoint):
+        for read in reads:
+            try:
+                assert await read(store) == await read(memory)
+                right += 1
+            except Unavailable as error:
+                refusals.add(str(error))
+    assert right
+    assert refusals
+    assert [text for text in refusals if "on another node of the cluster, or moving there" not in text] == []
+    await same_store(corner, store, memory, 1)
+    await corner.close()
+
+
+@story
+async def test_a_node_that_has_gone_is_forgotten() -> None:
     """Its successor is asked for where the client began; without that, a failover would be for ever."""
-
-    async def told() -> None:
-        client = connect(shared_cluster())
-        wire, key = (
-            RedisTransport(client),
-            next(f"{{{n}}}" for n in range(99) if key_slot(f"{{{n}}}".encode()) > SLOTS * 2 // 3),
-        )
-        await wire.ask(("SET", key, "1"))
-        client.failed(client.pool(key), MovedError(f"{key_slot(key.encode())} 127.0.0.1:{free_port()}"))
-        assert await wire.ask(("GET", key)) == [b"1"]
-        await wire.close()
-
-    asyncio.run(told())
+    client = connect(shared_cluster())
+    wire = RedisTransport(client)
+    key = next(f"{{{n}}}" for n in range(99) if key_slot(f"{{{n}}}".encode()) > SLOTS * 2 // 3)
+    await wire.ask(("SET", key, "1"))
+    client.failed(client.pool(key), MovedError(f"{key_slot(key.encode())} 127.0.0.1:{free_port()}"))
+    assert await wire.ask(("GET", key)) == [b"1"]
+    await wire.close()
