@@ -82,7 +82,7 @@ class HttpServer:
         try:
             self._client.get(f"{self._url}/health/live")  # any status will do
         except httpx2.HTTPError as error:
-            raise self._unreachable_error(error) from error
+            raise self._make_unreachable_error(error) from error
 
     def post(self, body: bytes, kind: str, *, wait: int, user: bool) -> Any:
         """Send commands; return the JSON of the response. Raises RequestRefused, or Away if a repetition may help."""
@@ -129,13 +129,13 @@ class HttpServer:
             except http_client.DISCONNECTED:
                 response = self._client.post(self._url + path, content=body, headers=headers)
         except httpx2.HTTPError as error:
-            raise self._unreachable_error(error) from error
+            raise self._make_unreachable_error(error) from error
         if response.has_redirect_location:
             message = f"{self._url} redirects to {response.headers['location']}: name the server's final address"
             raise RequestRefused(Invalid(message))
         return response.status_code, response.content
 
-    def _unreachable_error(self, error: Exception) -> Away:
+    def _make_unreachable_error(self, error: Exception) -> Away:
         return Away(f"{self._url} does not answer: {error!r}; look whether it runs and is reached from here")
 
     def _read(self, status: int, answer: bytes) -> Any:

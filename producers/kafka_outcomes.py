@@ -113,7 +113,7 @@ class KafkaOutcomes:
         except KafkaError:  # perhaps a partition has no leader; publishing may still work
             self._late = partitions
             return
-        self._stand()
+        self._seek_positions()
 
     def _begin_late(self) -> None:
         """Start shortly before the time when this publisher was opened. Raises Away."""
@@ -126,9 +126,9 @@ class KafkaOutcomes:
             raise Away(message) from error
         self._next = {at: then[at].offset if then.get(at) else end for at, end in ends.items()}
         self._late = []
-        self._stand()
+        self._seek_positions()
 
-    def _stand(self) -> None:
+    def _seek_positions(self) -> None:
         self._consumer.assign(list(self._next))
         for at, offset in self._next.items():
             self._consumer.seek(at, offset)
@@ -152,12 +152,12 @@ class KafkaOutcomes:
         try:
             return self._consumer.poll(timeout_ms=round(seconds * 1_000), max_records=_PAGE)  # type: ignore[no-any-return]
         except OffsetOutOfRangeError:  # the records were deleted by retention, or the topic was created again
-            self._again(self._next)
+            self._seek_oldest(self._next)
         except LogTruncationError as error:  # a broker has lost its newest records
-            self._again(at for at in self._next if at in error.divergent_offsets)
+            self._seek_oldest(at for at in self._next if at in error.divergent_offsets)
         return {}
 
-    def _again(self, lost: Iterable[TopicPartition]) -> None:
+    def _seek_oldest(self, lost: Iterable[TopicPartition]) -> None:
         """Continue with the oldest outcomes in these partitions."""
         for at, offset in self._consumer.beginning_offsets(list(lost)).items():
             self._next[at] = offset

@@ -240,7 +240,7 @@ class OverHttp:
         pause = _FIRST_PAUSE
         while True:
             try:
-                found = self._server.post(body, kind, wait=_most(deadline), user=several[0].user)
+                found = self._server.post(body, kind, wait=_compute_wait_limit(deadline), user=several[0].user)
             except Away as error:
                 if time.monotonic() + pause > deadline:
                     message = (
@@ -256,7 +256,7 @@ class OverHttp:
                 return [found] if single else found["items"]
 
 
-def _most(deadline: float) -> int:
+def _compute_wait_limit(deadline: float) -> int:
     """Return how many seconds a request may wait for outcomes."""
     return max(1, min(_WAIT, round(deadline - time.monotonic())))
 

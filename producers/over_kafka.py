@@ -158,7 +158,7 @@ class OverKafka:
         secret = self._entropy.take(_SECRET_BYTES)
         value = bounded(wish, lambda: command_value(secret, wish.target, wish.parts))
         kind = wish.command.TYPE
-        headers = [*(self._headers.get(kind) or self._headers_of(kind)), ("ce_id", identifier.encode())]
+        headers = [*(self._headers.get(kind) or self._make_headers(kind)), ("ce_id", identifier.encode())]
         if wish.trace:
             headers.append(("traceparent", wish.trace.encode()))
         if self._signs is not None:
@@ -217,7 +217,7 @@ class OverKafka:
                 self._client = self._connect_client()
             return self._client
 
-    def _headers_of(self, kind: str) -> list[tuple[str, bytes]]:
+    def _make_headers(self, kind: str) -> list[tuple[str, bytes]]:
         """Return the headers that all commands of a type share."""
         headers = command_headers("", kind, self._tenant, self._actor)
         self._headers[kind] = [(name, text.encode()) for name, text in headers.items() if name != "ce_id"]

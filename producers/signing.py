@@ -70,7 +70,7 @@ class Signer:
         """
         self._file = key
         self._renew: Renew | None = renew or (renewed if key.url else None)
-        self._clock = clock or _now
+        self._clock = clock or _read_clock
         self._lock = threading.Lock()
         self._renewing: threading.Thread | None = None
         self._why: object = "the key file names no server to renew it at; `mnemolog keys renew` does"
@@ -138,7 +138,7 @@ def spoken_as(signer: Signer, tenant: str, actor: str) -> tuple[str, str]:
 def renewed(key: KeyFile, url: str = "") -> str:
     """Return the next grant of a key from a mnemolog server. Raises NotAllowed, Away, Invalid."""
     server = HttpServer(url or key.url, Credentials())
-    at = to_text(_now())
+    at = to_text(_read_clock())
     asked = {"tenant": key.tenant, "time": at, "signature": key.key.sign(renewal_message(key.tenant, key.id, at))}
     try:
         return str(server.ask(f"/keys/{quote(key.id, safe='')}/grant", canonical_json.dumps(asked))["grant"])
@@ -151,5 +151,5 @@ def renewed(key: KeyFile, url: str = "") -> str:
         server.close()
 
 
-def _now() -> int:
+def _read_clock() -> int:
     return time.time_ns() // 1_000

@@ -108,7 +108,7 @@ def bounded(wish: PreparedCommand, write: Callable[[], bytes]) -> bytes:
     try:
         raw = write()
     except TypeError:
-        place, what = _no_json({"target": wish.target, "parts": wish.parts}) or ("a value", "something else")
+        place, what = _find_non_json({"target": wish.target, "parts": wish.parts}) or ("a value", "something else")
         message = f"{wish.command.TYPE}: {place} is of the type {what}, which JSON does not know; send it as text"
         raise Invalid(message) from None
     except ValueError as error:
@@ -120,7 +120,7 @@ def bounded(wish: PreparedCommand, write: Callable[[], bytes]) -> bytes:
     return raw
 
 
-def _no_json(value: object, at: str = "") -> tuple[str, str] | None:
+def _find_non_json(value: object, at: str = "") -> tuple[str, str] | None:
     """Return the place and type of the first value that JSON does not support."""
     if value is None or isinstance(value, str | int | float):
         return None
@@ -130,7 +130,7 @@ def _no_json(value: object, at: str = "") -> tuple[str, str] | None:
         inner = enumerate(value)
     else:
         return at, type(value).__name__
-    return next((found for name, one in inner if (found := _no_json(one, f"{at}.{name}".lstrip(".")))), None)
+    return next((found for name, one in inner if (found := _find_non_json(one, f"{at}.{name}".lstrip(".")))), None)
 
 
 class Entropy:

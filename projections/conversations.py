@@ -25,8 +25,8 @@ async def list_conversations(selected: OwnedRows, limit: int, after: PageEnd | N
 
     async def consider(row: Row) -> None:
         talk = await _read_conversation(selected, row)
-        if talk is not None and (after is None or _end_of(talk) < after):
-            insort(found, talk, key=_end_of)
+        if talk is not None and (after is None or _make_page_end(talk) < after):
+            insort(found, talk, key=_make_page_end)
 
     store, sources = selected.store, selected.sources
     hidden_until = {
@@ -61,5 +61,5 @@ async def _read_conversation(selected: OwnedRows, row: Row) -> ConversationSpan 
     return None
 
 
-def _end_of(talk: ConversationSpan) -> PageEnd:
+def _make_page_end(talk: ConversationSpan) -> PageEnd:
     return PageEnd(talk.last["created"], talk.last["id"])

@@ -101,7 +101,7 @@ class OwnedRows:
         """Return rows by time of creation, then key."""
         if self.hidden:
             end = None if limit is None else skip + limit
-            entries = _merge(await gather(self._visible(source, end, after) for source in self.sources), skip, end)
+            entries = _merge(await gather(self._read_visible(source, end, after) for source in self.sources), skip, end)
         else:
             entries = await merge_pages(self.store, self.sources, skip=skip, limit=limit, after=after)
         return [row for _, _, row in entries]
@@ -125,7 +125,9 @@ class OwnedRows:
             after, size = page[-1][:2], min(4 * size, _STEP)
         return 0
 
-    async def _visible(self, source: Source, limit: int | None, after: Place | None = None) -> Sequence[IndexEntry]:
+    async def _read_visible(
+        self, source: Source, limit: int | None, after: Place | None = None
+    ) -> Sequence[IndexEntry]:
         """Return at least `limit` entries that no erasure hides, or all."""
         if source.owner in self.hidden:
             begun = (await self.hidden_until(source), "")
@@ -158,16 +160,16 @@ class OwnedRows:
             return await self.store.count(source.partition, source.name, source.matches)
         # Subtracting is right only if the erasure took nothing between the counts.
         for _ in range(_ATTEMPTS if self._includes_whole_owners(source) else 0):
-            before = await self._sizes(hidden)
+            before = await self._count_rows(hidden)
             total = await self.store.count(source.partition, source.name)
-            if before == await self._sizes(hidden):
-                return total - sum(before) + sum([len(await self._visible(one, None)) for one in hidden])
-        return len(await self._visible(source, None))
+            if before == await self._count_rows(hidden):
+                return total - sum(before) + sum([len(await self._read_visible(one, None)) for one in hidden])
+        return len(await self._read_visible(source, None))
 
     def _includes_whole_owners(self, source: Source) -> bool:
         return source.owner is None and not source.matches and source.name.startswith(keys.prefix(self.what))
 
-    async def _sizes(self, sources: Sequence[Source]) -> Sequence[int]:
+    async def _count_rows(self, sources: Sequence[Source]) -> Sequence[int]:
         return await gather(self.store.count(source.partition, source.name) for source in sources)
 
 
@@ -192,13 +194,13 @@ async def select_owned(store: Store, partitions: int, what: str, tenant: str, wa
     elif agent is None and invoker is not None and (hidden or what == "conversations"):
         sources = await find_agents(store, partitions, what, tenant, invoker)
     else:
-        sources = [_source_of(partition, what, tenant, agent, invoker) for partition in where]
+        sources = [_make_source(partition, what, tenant, agent, invoker) for partition in where]
     if rest := match_fields(role=wanted.role) + wanted.contains + build_matches(wanted.where):
         sources = [source._replace(matches=source.matches + rest) for source in sources]
     return OwnedRows(store, partitions, what, tenant, sources, hidden)
 
 
-def _source_of(partition: int, what: str, tenant: str, agent: str | None, invoker: str | None) -> Source:
+def _make_source(partition: int, what: str, tenant: str, agent: str | None, invoker: str | None) -> Source:
     if invoker is None:
         return Source(
             partition, keys.index(what, tenant) if agent is None else keys.index(what, tenant, "agent", agent)
@@ -217,7 +219,7 @@ async def _find_named(store: Store, partition: int, what: str, tenant: str, want
     prefix = keys.prefix(what, tenant, field, value, *([] if invoker is None else [invoker]))
     names = await store.names(partition, prefix, limit=_OWNERS + 1)
     if len(names) > _OWNERS:
-        return [_source_of(partition, what, tenant, agent, invoker)._replace(matches=match_fields(**{field: value}))]
+        return [_make_source(partition, what, tenant, agent, invoker)._replace(matches=match_fields(**{field: value}))]
     parsed = [(name, *canonical_json.reread(name)[-2:]) for name, _ in names]
     return [Source(partition, name, owner=(keeper, user)) for name, user, keeper in parsed if agent in {None, keeper}]
 

@@ -82,7 +82,7 @@ class StorePeople:
                     visible["memories"] = await self._queries.count_memories(tenant, wanted)
                     visible["messages"] = await self._queries.count_messages(tenant, wanted)
                 if listed.sessions and hidden_spaces:
-                    sessions = await self._rows(keys.by_invoker("sessions", tenant, listed.user))
+                    sessions = await self._read_rows(keys.by_invoker("sessions", tenant, listed.user))
                     visible["sessions"] = len(await self._with_owners(tenant, sessions))
                 counted = PersonListed(**listed._asdict() | visible)
                 found += [counted] if any(counted[1:]) else []
@@ -93,7 +93,7 @@ class StorePeople:
 
     async def person(self, tenant: str, user: str) -> KnownPerson:
         """Return everything known about a person."""
-        spaces = await self._rows(keys.by_invoker("spaces", tenant, user))
+        spaces = await self._read_rows(keys.by_invoker("spaces", tenant, user))
         tokens = [row for row in await self._queries.all_tokens(tenant) if belongs_to_user(row, user)]
         holds = [Hold(note.reason, note.created) for note in await self.notes(tenant, user) if note.what == "hold"]
         return KnownPerson(
@@ -110,11 +110,11 @@ class StorePeople:
         wanted, person = Filter(invoker=user, retired=None), await self.person(tenant, user)
         memories = await self._queries.memories(tenant, wanted, 0, None)
         messages = await self._queries.messages(tenant, wanted, 0, None)
-        spaces = await self._rows(keys.by_invoker("spaces", tenant, user))
+        spaces = await self._read_rows(keys.by_invoker("spaces", tenant, user))
         own = {space["id"] for space in spaces}
-        inside = await self._sessions_in(tenant, own)
+        inside = await self._read_sessions(tenant, own)
         others = {one.id: one for one in person.sessions if one.space not in own}
-        elsewhere = (await self._by_ids(keys.session, tenant, others)).values()
+        elsewhere = (await self._read_by_ids(keys.session, tenant, others)).values()
         return {
             "user": user,
             **({"hold": _export_row(person.hold._asdict())} if person.hold else {}),
@@ -131,7 +131,7 @@ class StorePeople:
     async def notes(self, tenant: str | None = None, user: str | None = None) -> Sequence[Note]:
         """Return legal holds and erasures under way, of one person, a tenant or all tenants, oldest first."""
         index = keys.PERSONS if tenant is None else keys.index("persons", tenant, *([] if user is None else [user]))
-        rows = await self._rows(index)
+        rows = await self._read_rows(index)
         found = [Note(**{name: row[name] for name in Note._fields if name in row}) for row in rows]
         return sorted(found, key=lambda note: note.created)
 
@@ -142,7 +142,9 @@ class StorePeople:
         if part is not None and not part.own:
             spoken = await self._queries.event_rows(tenant, session["id"], part.said)
             return {"id": session["id"], "events": [_export_row(event) for event in spoken if event is not None]}
-        events = await self._store.page(self._partition_of(session["id"]), keys.index("events", tenant, session["id"]))
+        events = await self._store.page(
+            self._find_partition(session["id"]), keys.index("events", tenant, session["id"])
+        )
         return _export_row(session) | {"events": [_export_row(event) for _, _, event in events]}
 
     async def _count_people(self, tenant: str, after: str, limit: int, prefix: str) -> Sequence[PersonListed]:
@@ -159,7 +161,7 @@ class StorePeople:
         return [PersonListed(user, **counts[user]) for user in sorted(counts)[:limit]]
 
     async def _find_erasing_users(self, tenant: str) -> set[str]:
-        return {row["invoker"] for row in await self._rows(keys.index("erased-owners", tenant))}
+        return {row["invoker"] for row in await self._read_rows(keys.index("erased-owners", tenant))}
 
     async def _has_hidden_spaces(self, tenant: str) -> bool:
         return bool(await merge_pages(self._store, self._list_sources(keys.index("hidden", tenant, "space")), limit=1))
@@ -185,8 +187,8 @@ class StorePeople:
                 *_, session, _, sequence = key.split("/")
                 said[session].append(int(sequence))
             after = page[-1][:2]
-        own = {row["id"]: row for row in await self._rows(keys.by_invoker("sessions", tenant, user))}
-        others = await self._by_ids(keys.session, tenant, said.keys() - own.keys())
+        own = {row["id"]: row for row in await self._read_rows(keys.by_invoker("sessions", tenant, user))}
+        others = await self._read_by_ids(keys.session, tenant, said.keys() - own.keys())
         sessions = sorted([*own.values(), *others.values()], key=lambda row: (row["created"], row["id"]))
         return [
             Participation(
@@ -197,25 +199,25 @@ class StorePeople:
 
     async def _with_owners(self, tenant: str, sessions: Sequence[Row]) -> Sequence[tuple[Row, str]]:
         """Return sessions, each with the user of its space. Sessions of a hidden space are left out."""
-        spaces = await self._by_ids(keys.space, tenant, {row["space"] for row in sessions})
+        spaces = await self._read_by_ids(keys.space, tenant, {row["space"] for row in sessions})
         return [(row, spaces[row["space"]]["user"]) for row in sessions if row["space"] in spaces]
 
-    async def _sessions_in(self, tenant: str, spaces: Iterable[str]) -> Sequence[Row]:
-        sources = [Source(self._partition_of(space), keys.index("sessions", tenant, space)) for space in spaces]
+    async def _read_sessions(self, tenant: str, spaces: Iterable[str]) -> Sequence[Row]:
+        sources = [Source(self._find_partition(space), keys.index("sessions", tenant, space)) for space in spaces]
         return [row for _, _, row in await merge_pages(self._store, sources)]
 
-    async def _by_ids(self, key: Callable[[str, str], str], tenant: str, ids: Iterable[str]) -> Mapping[str, Row]:
+    async def _read_by_ids(self, key: Callable[[str, str], str], tenant: str, ids: Iterable[str]) -> Mapping[str, Row]:
         """Return the sessions or spaces that exist, by id."""
-        rows = [row for one in ids for row in await self._store.rows(self._partition_of(one), [key(tenant, one)])]
+        rows = [row for one in ids for row in await self._store.rows(self._find_partition(one), [key(tenant, one)])]
         return {row["id"]: row for row in rows if row and "id" in row}
 
-    async def _rows(self, index: str) -> Sequence[Row]:
+    async def _read_rows(self, index: str) -> Sequence[Row]:
         return [row for _, _, row in await merge_pages(self._store, self._list_sources(index))]
 
     def _list_sources(self, index: str) -> Sequence[Source]:
         return [Source(partition, index) for partition in range(self._partitions)]
 
-    def _partition_of(self, identifier: str) -> int:
+    def _find_partition(self, identifier: str) -> int:
         return partition_of(slot_in(identifier), self._partitions)
 
 

@@ -152,7 +152,9 @@ class Projector:
         """Read the facts after a checkpoint and make their changes; None if there are none."""
         read = await self._log.facts(self._partition, at.offset, BATCH)
         records = drop_partial_command(read, BATCH)
-        return _PreparedBatch(records, *_batch(records, at), more=is_full_page(read, BATCH)) if records else None
+        return (
+            _PreparedBatch(records, *_project_batch(records, at), more=is_full_page(read, BATCH)) if records else None
+        )
 
     async def _apply_and_prepare(self, batch: _PreparedBatch) -> None:
         """Apply a batch. If more facts follow, prepare the next batch while the store works."""
@@ -192,7 +194,7 @@ class Projector:
         self._at = None if applied == "behind" else checkpoint
 
 
-def _batch(records: Sequence[FactRecord], before: Checkpoint) -> tuple[list[Op], Checkpoint]:
+def _project_batch(records: Sequence[FactRecord], before: Checkpoint) -> tuple[list[Op], Checkpoint]:
     ops: list[Op] = []
     position = before.position
     for record in records:

@@ -102,7 +102,7 @@ class StoreQueries:
 
     async def title(self, tenant: str, agent: str, invoker: str, group: str) -> str | None:
         """Return the title that a conversation was given last, or None."""
-        partition = self._of_slot(slot_of(tenant, agent, invoker))
+        partition = self._find_slot_partition(slot_of(tenant, agent, invoker))
         index = names.titles(tenant, agent, invoker, group)
         page = await self._store.page(partition, index, limit=1, newest_first=True)
         row = await self.message(tenant, page[0][2]["id"]) if page else None  # None while its owner is being erased
@@ -114,14 +114,14 @@ class StoreQueries:
 
     async def policy(self, tenant: str) -> PolicyRow:
         """Return the retention policy; if it was never set, one that keeps everything."""
-        (row,) = await self._store.rows(self._of_slot(slot_of(tenant)), [names.policy(tenant)])
+        (row,) = await self._store.rows(self._find_slot_partition(slot_of(tenant)), [names.policy(tenant)])
         return cast("PolicyRow", _NO_POLICY | dict(row or {}))
 
     # ---- spaces, sessions, events ------------------------------------------------------------------------------------
 
     async def space(self, tenant: str, user: str | None, identifier: str) -> SpaceRow | None:
         """Return a space by its id, or None; with `user`, only if it belongs to that user."""
-        row = await self._by_id(identifier, names.space(tenant, identifier))
+        row = await self._read_by_id(identifier, names.space(tenant, identifier))
         return cast("SpaceRow", row) if row and user in {None, row["user"]} else None
 
     async def spaces(
@@ -137,14 +137,14 @@ class StoreQueries:
 
     async def session(self, tenant: str, space: str, identifier: str) -> SessionRow | None:
         """Return a session of this space, or None."""
-        row = await self._by_id(identifier, names.session(tenant, identifier))
+        row = await self._read_by_id(identifier, names.session(tenant, identifier))
         return cast("SessionRow", row) if row and row["space"] == space else None
 
     async def sessions(
         self, tenant: str, space: str, wanted: SessionFilter, skip: int, limit: int
     ) -> CountedPage[SessionRow]:
         """Return the sessions of a space by time of creation."""
-        partition = self._of_id(space)
+        partition = self._find_id_partition(space)
         if partition is None:
             return CountedPage([], 0)
         index = names.index("sessions", tenant, space)
@@ -160,7 +160,7 @@ class StoreQueries:
 
     async def events(self, tenant: str, session: str, wanted: EventFilter) -> CountedPage[EventRow]:
         """Return events of a session, ascending by sequence id."""
-        partition = self._of_id(session)
+        partition = self._find_id_partition(session)
         if partition is None:
             return CountedPage([], 0)
         kind = ("type", wanted.type) if wanted.type is not None else ()
@@ -174,7 +174,7 @@ class StoreQueries:
 
     async def extractions(self, tenant: str, space: str, skip: int, limit: int) -> CountedPage[SessionRow]:
         """Return the sessions of a space whose memories are to be extracted, longest waiting first."""
-        partition = self._of_id(space)
+        partition = self._find_id_partition(space)
         if partition is None:
             return CountedPage([], 0)
         index, matches = names.index("extractions", tenant), match_fields(space=space)
@@ -203,7 +203,7 @@ class StoreQueries:
                 kept = await (self.memory if kind == "memory" else self.message)(tenant, identifier)
                 return kept["invoker"] if kept else None
             case "session":
-                session = await self._by_id(identifier, names.session(tenant, identifier))
+                session = await self._read_by_id(identifier, names.session(tenant, identifier))
                 identifier = session["space"] if session else ""
             case "space":
                 pass
@@ -216,7 +216,7 @@ class StoreQueries:
 
     async def event_rows(self, tenant: str, session: str, sequences: Sequence[int]) -> Sequence[EventRow | None]:
         """Return the events with these sequence ids, in this order, None for those that do not exist."""
-        partition = self._of_id(session)
+        partition = self._find_id_partition(session)
         if partition is None:
             return [None] * len(sequences)
         rows = await self._store.rows(partition, [names.event(tenant, session, n) for n in sequences])
@@ -244,7 +244,7 @@ class StoreQueries:
             return None
         if len(self._token_partitions) >= _REMEMBERED_TOKENS:
             self._token_partitions.clear()
-        self._token_partitions[sha256] = self._of_slot(slot_of(row["tenant"]))
+        self._token_partitions[sha256] = self._find_slot_partition(slot_of(row["tenant"]))
         return cast("TokenRow", row)
 
     async def key(self, tenant: str, identifier: str) -> KeyRow | None:
@@ -265,29 +265,29 @@ class StoreQueries:
 
     async def has_reached(self, position: Position, slot: int) -> bool:
         """Return whether the views of a slot's partition include everything up to a position of its command log."""
-        checkpoint = await self._store.read_checkpoint(self._of_slot(slot))
+        checkpoint = await self._store.read_checkpoint(self._find_slot_partition(slot))
         return checkpoint is not None and checkpoint.position >= position
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
-    def _of_slot(self, slot: int) -> int:
+    def _find_slot_partition(self, slot: int) -> int:
         return partition_of(slot, self._partitions)
 
-    def _of_id(self, identifier: str) -> int | None:
+    def _find_id_partition(self, identifier: str) -> int | None:
         known = parse_id(identifier)
-        return None if known is None else self._of_slot(slot_in(known))
+        return None if known is None else self._find_slot_partition(slot_in(known))
 
-    async def _by_id(self, identifier: str, key: str) -> Row | None:
-        partition = self._of_id(identifier)
+    async def _read_by_id(self, identifier: str, key: str) -> Row | None:
+        partition = self._find_id_partition(identifier)
         if partition is None:
             return None
         (row,) = await self._store.rows(partition, [key])
         return row if row and "id" in row else None
 
     async def _read_visible(self, tenant: str, identifier: str, key: str) -> Row | None:
-        partition = self._of_id(identifier)
+        partition = self._find_id_partition(identifier)
         hiding = await erased_owners(self._store, [partition], tenant) if partition is not None else {}
-        row = await self._by_id(identifier, key)
+        row = await self._read_by_id(identifier, key)
         return row if row and is_visible(row, hiding) else None
 
     async def _select(self, what: str, tenant: str, wanted: Filter) -> OwnedRows:
@@ -297,7 +297,7 @@ class StoreQueries:
         return SelectedMemories(self._store, self._partitions, tenant, wanted, time.time_ns() // 1_000)
 
     async def _read_credential(self, tenant: str, index: str) -> Row | None:
-        page = await self._store.page(self._of_slot(slot_of(tenant)), index)
+        page = await self._store.page(self._find_slot_partition(slot_of(tenant)), index)
         return next((row for _, _, row in page if row["tenant"] == tenant), None)
 
     async def _find_credential(self, index: str, accept: Callable[[Any], bool] = bool) -> Row | None:
@@ -320,7 +320,7 @@ class StoreQueries:
         if tenant is None:
             sources = [Source(partition, names.index(what)) for partition in range(self._partitions)]
         else:
-            sources = [Source(self._of_slot(slot_of(tenant)), names.index(what, tenant))]
+            sources = [Source(self._find_slot_partition(slot_of(tenant)), names.index(what, tenant))]
         return [row for _, _, row in await merge_pages(self._store, sources)]
 
 

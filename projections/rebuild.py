@@ -172,10 +172,10 @@ class Rebuild:
         """Compare the samples of a partition; return their number, and the names of those that differ."""
         if await theirs.checkpoint(partition) is None:
             return 0, []  # the live version was lost: nothing to compare with
-        rows, indexes = await self._samples(partition)
+        rows, indexes = await self._choose_samples(partition)
         live = Projector(self._log, theirs, partition)  # there may be no worker that updates it now
-        asked: list[tuple[str, _Ask]] = [(f"row {key}", partial(_row, partition, key)) for key in rows]
-        asked += [(f"index {name}", partial(_index, partition, name)) for name in indexes]
+        asked: list[tuple[str, _Ask]] = [(f"row {key}", partial(_read_row, partition, key)) for key in rows]
+        asked += [(f"index {name}", partial(_read_index, partition, name)) for name in indexes]
         found = [
             what
             for what, ask in asked
@@ -190,17 +190,17 @@ class Rebuild:
         If both never have the same checkpoint during a comparison, the sample counts as different.
         """
         for _ in range(_ATTEMPTS):
-            before = await _checkpoints(partition, there, here)
+            before = await _read_checkpoints(partition, there, here)
             if await ask(there[0]) == await ask(here[0]):
                 return True
-            if before[0] == before[1] and before == await _checkpoints(partition, there, here):
+            if before[0] == before[1] and before == await _read_checkpoints(partition, there, here):
                 return False
             end = await self._log.end(partition)
             await _project_until(end, there[1])
             await _project_until(end, here[1])
         return False
 
-    async def _samples(self, partition: int) -> tuple[Sequence[str], Sequence[str]]:
+    async def _choose_samples(self, partition: int) -> tuple[Sequence[str], Sequence[str]]:
         end = await self._log.end(partition)
         rows, indexes = set[str](), set[str]()
         for _ in range(_SAMPLES):
@@ -216,15 +216,15 @@ class Rebuild:
         return sorted(rows), sorted(indexes)
 
 
-async def _checkpoints(partition: int, *sides: _Side) -> list[Checkpoint | None]:
+async def _read_checkpoints(partition: int, *sides: _Side) -> list[Checkpoint | None]:
     return [await store.checkpoint(partition) for store, _ in sides]
 
 
-async def _row(partition: int, key: str, store: Store) -> object:
+async def _read_row(partition: int, key: str, store: Store) -> object:
     return await store.rows(partition, [key])
 
 
-async def _index(partition: int, name: str, store: Store) -> object:
+async def _read_index(partition: int, name: str, store: Store) -> object:
     ends = [list(await store.page(partition, name, limit=_PAGE, newest_first=newest)) for newest in (False, True)]
     return await store.count(partition, name), ends
 

@@ -27,13 +27,13 @@ class StoreDue:
     async def policies(self) -> Sequence[Policy]:
         """Return all policies that tenants have set, by tenant."""
         pages = [await self._store.page(p, keys.POLICIES) for p in range(self.partitions)]
-        return sorted(_policy(row) for page in pages for _, _, row in page)
+        return sorted(_make_policy(row) for page in pages for _, _, row in page)
 
     async def policy(self, tenant: str) -> Policy | None:
         """Return a tenant's current policy, or None if it was never set."""
         partition = partition_of(slot_of(tenant), self.partitions)
         (row,) = await self._store.rows(partition, [keys.policy(tenant)])
-        return _policy(row) if row else None
+        return _make_policy(row) if row else None
 
     async def records(
         self, partition: int, tenant: str, category: Category, before: int, skip: int, limit: int
@@ -129,7 +129,7 @@ def _list_sources(partition: int, tenant: str, category: Category) -> Sequence[S
     return [Source(partition, keys.index(what, tenant)) for what in lists]
 
 
-def _policy(row: Row) -> Policy:
+def _make_policy(row: Row) -> Policy:
     return Policy(row["tenant"], row["version"], row.get("memory_days"), row.get("message_days"),
                   row.get("usage_log_days"))  # fmt: skip
 

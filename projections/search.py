@@ -56,22 +56,22 @@ class ScopedSearch:
 
     async def find(self, scope: Scope, question: SearchQuestion) -> SearchAnswer:
         """Return the best memories for a query, by meaning and words."""
-        return await self._memories.find(self._partition(scope), scope, question, self._encode(question.text))
+        return await self._memories.find(self._find_partition(scope), scope, question, self._encode(question.text))
 
     async def find_past(self, scope: Scope, question: SearchQuestion, past: PastMoment) -> SearchAnswer:
         """Return what `find` would have at a moment, without the memories that were erased since."""
         return await self._memories.find_past(
-            self._partition(scope), scope, question, self._encode(question.text), past
+            self._find_partition(scope), scope, question, self._encode(question.text), past
         )
 
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
         """Return the best messages for a query."""
         query = self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
-        return await self._messages.find(self._partition(scope), scope, question, query)
+        return await self._messages.find(self._find_partition(scope), scope, question, query)
 
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
         """Return the best memories and the best messages."""
-        partition, query = self._partition(scope), self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
+        partition, query = self._find_partition(scope), self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
         return await asyncio.gather(
             self._memories.find(partition, scope, SearchQuestion(question.text, limit=question.limit), query),
             self._messages.find(partition, scope, question, query),
@@ -81,7 +81,7 @@ class ScopedSearch:
         """Return why some memories cannot be searched by meaning yet, as far as this process knows, or ""."""
         return self._behind()
 
-    def _partition(self, scope: Scope) -> int:
+    def _find_partition(self, scope: Scope) -> int:
         return partition_of(slot_of(*scope), self._partitions)
 
     def _encode(self, text: str) -> LazyEncoding:

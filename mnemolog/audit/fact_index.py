@@ -119,7 +119,7 @@ class _SelectedFacts:
 async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequence[FactRecord]:
     """Return the records that the log still has at these rising offsets; only the first ones if they are large."""
     wanted, found, start, size = set(offsets), list[FactRecord](), 0, 0
-    for first, last in _runs(offsets):
+    for first, last in _group_offsets(offsets):
         start = max(start, first)
         while start <= last and size < READ_BYTES:
             page = await log.facts(partition, start, last - start + 1)
@@ -134,7 +134,7 @@ async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequenc
     return found
 
 
-def _runs(offsets: Sequence[int]) -> Iterator[tuple[int, int]]:
+def _group_offsets(offsets: Sequence[int]) -> Iterator[tuple[int, int]]:
     """Yield the first and last of each group of offsets that lie near one another."""
     first = 0
     for at in range(1, len(offsets) + 1):

@@ -71,11 +71,11 @@ class LogAudits:
             message = "name a stream, an id, a command, or an agent with an invoker"
             raise InvalidQuestion(message)
         selection = await self._select(question)
-        return await self._ask(question.tenant, selection, lambda log: self._history(log, question, on_progress))
+        return await self._ask(question.tenant, selection, lambda log: self._format_history(log, question, on_progress))
 
     async def state(self, question: AuditQuestion, as_of: str, on_progress: OnProgress = ignore_progress) -> Json:
         """Return the rows at a moment, and what has been erased since. Raises InvalidQuestion."""
-        replay = partial(self._replay_state, question=question, moment=_moment(as_of), on_progress=on_progress)
+        replay = partial(self._replay_state, question=question, moment=_resolve_moment(as_of), on_progress=on_progress)
         then, slot = (
             await self._ask(question.tenant, await self._select(question), replay),
             self._make_subject(question).slot,
@@ -99,7 +99,7 @@ class LogAudits:
         Raises InvalidQuestion if it had too many memories.
         """
         then, rows, vectors = await self._read_memories(scope, as_of, on_progress, embed=True)
-        time_then = _moment(as_of).time or 0
+        time_then = _resolve_moment(as_of).time or 0
         rows = [row for row in rows if is_current(row.fields, time_then)]
         hits = await asyncio.get_running_loop().run_in_executor(self._threads, self._rank, query, rows, vectors)
         found = [
@@ -116,7 +116,7 @@ class LogAudits:
             found = [PastMemory(cast("MemoryRow", row.fields), vectors.get(row.key)) for row in rows]
             return [one for one in found if ids is None or one.memory["id"] in ids]
 
-        return PastMoment(_moment(as_of).time, read)
+        return PastMoment(_resolve_moment(as_of).time, read)
 
     async def find_written(
         self, tenant: str, actor: str, period: range, slots: Collection[int] | None
@@ -145,7 +145,7 @@ class LogAudits:
     async def _read_memories(
         self, scope: Scope, as_of: str, on_progress: OnProgress, selection: Selection | None = None, *, embed: bool
     ) -> tuple[PastState, list[PastRow], _VectorsByKey]:
-        moment = _moment(as_of)
+        moment = _resolve_moment(as_of)
         question = AuditQuestion(scope.tenant, agent=scope.agent, invoker=scope.invoker)
 
         async def read(log: Facts) -> tuple[PastState, list[PastRow], _VectorsByKey]:
@@ -200,7 +200,7 @@ class LogAudits:
             return await self._index.streams(question.tenant, [about.stream])
         return await (self._index.tenant(question.tenant) if about.slot is None else self._index.slots([about.slot]))
 
-    async def _history(self, log: Facts, question: AuditQuestion, on_progress: OnProgress) -> Json:
+    async def _format_history(self, log: Facts, question: AuditQuestion, on_progress: OnProgress) -> Json:
         about = self._make_subject(question)
 
         def is_wanted(record: FactRecord) -> bool:
@@ -232,7 +232,7 @@ class LogAudits:
     def _rank(self, query: str, memories: Sequence[PastRow], vectors: _VectorsByKey) -> list[tuple[float, PastRow]]:
         """Return the memories with their similarity, best first; of equal ones the query's own text, then by id."""
         (wanted,) = self._embedder.embed([query])
-        hits = [(_similarity(wanted, vectors[row.key]), row) for row in memories]
+        hits = [(_compute_similarity(wanted, vectors[row.key]), row) for row in memories]
         return sorted(hits, key=lambda hit: (-hit[0], hit[1].fields["content"] != query, str(hit[1].fields["id"])))
 
     def _embed(self, memories: Sequence[PastRow], texts: Mapping[str, bytes], on_progress: OnProgress) -> _VectorsByKey:
@@ -275,7 +275,7 @@ class _TenantReader:
         return [r if r.headers.get("tenant") == self._tenant else FactRecord("", {}, None, r.offset) for r in records]
 
 
-def _moment(text: str) -> Moment:
+def _resolve_moment(text: str) -> Moment:
     """Return the moment that a question names; a day by itself means all of it. Raises InvalidQuestion."""
     try:
         return Moment.parse(f"{text}T23:59:59.999999Z" if _DAY.fullmatch(text) else text)
@@ -288,5 +288,5 @@ def _list_erased(then: PastState) -> list[Json]:
     return [lost.to_json() for lost in then.lost]
 
 
-def _similarity(one: Sequence[float], other: Sequence[float]) -> float:
+def _compute_similarity(one: Sequence[float], other: Sequence[float]) -> float:
     return min(1.0, max(0.0, sum(float(a) * float(b) for a, b in zip(one, other, strict=True))))

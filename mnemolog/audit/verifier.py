@@ -363,7 +363,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
         command = verbs.add_parser(verb, help=f"check {what}")
         command.add_argument("path", type=Path, help=what)
         command.add_argument(
-            "--trust", type=_key, metavar="KEY", required=verb != "export", help="the auditor's public key, in hex"
+            "--trust",
+            type=_check_public_key,
+            metavar="KEY",
+            required=verb != "export",
+            help="the auditor's public key, in hex",
         )
         if verb != "heads":
             command.add_argument("--heads", type=Path, metavar="FOLDER", help="a folder of signed heads")
@@ -379,7 +383,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return 0
 
 
-def _key(text: str) -> str:
+def _check_public_key(text: str) -> str:
     """Return a public key as it was given. Raises ArgumentTypeError if it is not one."""
     try:
         Ed25519PublicKey.from_public_bytes(bytes.fromhex(text))

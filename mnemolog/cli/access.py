@@ -134,7 +134,7 @@ async def _create(hand: Operator, settings: Settings, options: argparse.Namespac
         identifier = f"t-{secrets.token_hex(6)}"
         if options.name is not None:
             identifier = await make_token_id(hand.people, options.tenant, options.name, options.user)
-        given: dict[str, Any] = {"roles": roles, "ends": _end(options.expires)}
+        given: dict[str, Any] = {"roles": roles, "ends": _compute_expiry(options.expires)}
         if options.user is not None:
             NewToken(user=options.user)  # refuses invalid names
             secret = token_of(secret, options.user)
@@ -147,18 +147,18 @@ async def _create(hand: Operator, settings: Settings, options: argparse.Namespac
         paste = "" if options.json else f"export MNEMOLOG_URL={options.url} MNEMOLOG_TOKEN={secret}\n"
         return _format_credential(made, as_json=options.json) + paste
     identifier = options.id or f"c-{secrets.token_hex(6)}"
-    part = _client(options, roles)
+    part = _make_client(options, roles)
     made_for = NewClientTarget(client=identifier, secret_sha256=hashlib.sha256(secret.encode()).hexdigest())
     await hand.submit(options.tenant, CreateClient(target=made_for, parts=(part,)))
     made = {"id": identifier, "secret": secret, "tenant": options.tenant}
     if options.json:
         return _format_credential(made, as_json=True)
-    return _format_credential(made, as_json=False) + _uaa(options, identifier, secret)
+    return _format_credential(made, as_json=False) + _format_sap_environment(options, identifier, secret)
 
 
-def _client(options: argparse.Namespace, roles: Sequence[str]) -> NewClient:
+def _make_client(options: argparse.Namespace, roles: Sequence[str]) -> NewClient:
     given: dict[str, Any] = {"roles": list(roles), "admin": not options.no_admin and not roles}
-    given |= _select_given({"ends": _end(options.expires)})
+    given |= _select_given({"ends": _compute_expiry(options.expires)})
     if options.identityzone is not None:
         given["identity_zone"] = options.identityzone
     if options.subscribers is not None:
@@ -169,7 +169,7 @@ def _client(options: argparse.Namespace, roles: Sequence[str]) -> NewClient:
     return NewClient.model_validate(given)
 
 
-def _end(text: str | None) -> int | None:
+def _compute_expiry(text: str | None) -> int | None:
     """Return when a credential expires (µs), given a number of days or a time. Raises BadConfiguration."""
     if text is None:
         return None
@@ -186,7 +186,7 @@ def _select_given(given: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in given.items() if value is not None}
 
 
-def _uaa(options: argparse.Namespace, identifier: str, secret: str) -> str:
+def _format_sap_environment(options: argparse.Namespace, identifier: str, secret: str) -> str:
     """Return the environment variables for the SAP SDK."""
     binding = {"url": options.url, "clientid": identifier, "clientsecret": secret}
     if options.identityzone:
@@ -208,11 +208,11 @@ async def _revoke(hand: Operator, options: argparse.Namespace) -> str:
         several = "several tenants have one with this id; name one with --tenant"
         message = f"{options.kind}: {several if found else f'there is none with the id {options.id}'}"
         raise NoSuchCredential(message)
-    await hand.submit(found[0]["tenant"], _revocation(options.kind, options.id))
+    await hand.submit(found[0]["tenant"], _make_revocation(options.kind, options.id))
     return _format_credential({"revoked": options.id, "tenant": found[0]["tenant"]}, as_json=options.json)
 
 
-def _revocation(kind: str, identifier: str) -> Command:
+def _make_revocation(kind: str, identifier: str) -> Command:
     match kind:
         case "clients":
             return RevokeClient(target=ClientTarget(client=identifier))
@@ -237,7 +237,7 @@ async def _list_valid_credentials(hand: Operator, kind: str, user: str | None = 
 _COLUMNS = ("id", "tenant", "user", "actor", "roles", "created", "ends", "last_used")
 
 
-def _cell(value: object) -> str:
+def _format_cell(value: object) -> str:
     """Return a field of a credential as text for a table."""
     match value:
         case None:
@@ -255,7 +255,7 @@ def _format_list(rows: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
         return json.dumps([dict(row) for row in rows], indent=2) + "\n"
     if rows and read_by_a_person():
         columns = [name for name in _COLUMNS if any(row.get(name) for row in rows)]
-        table(columns, [[_cell(row.get(name)) for name in columns] for row in rows])
+        table(columns, [[_format_cell(row.get(name)) for name in columns] for row in rows])
         return ""
     lines = [
         "  ".join(

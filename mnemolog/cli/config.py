@@ -55,7 +55,7 @@ def add_config(parser: argparse.ArgumentParser) -> None:
         group, "rules", "print the rules that decisions are made under, as a line for MNEMOLOG_FORMER_RULES"
     )
     add_json_option(show)
-    for command, run in ((show, _show), (check, _check), (rules, _rules)):
+    for command, run in ((show, _show), (check, _check), (rules, _run_rules)):
         add_common_options(command)
         add_runtime_option(command, "what is to be started")
         command.set_defaults(run=run)
@@ -73,7 +73,7 @@ def _show(settings: Settings, options: argparse.Namespace) -> int:
     return 0
 
 
-def _rules(settings: Settings, options: argparse.Namespace) -> int:
+def _run_rules(settings: Settings, options: argparse.Namespace) -> int:
     del options
     from mnemolog.cli.audit.verify import line_of
 

@@ -81,9 +81,9 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
     )
     add_json_option(authority)
     secret_file.add_out_option(authority)
-    authority.set_defaults(run=_authority)
+    authority.set_defaults(run=_run_authority)
 
 
-def _authority(settings: Settings, options: argparse.Namespace) -> int:
+def _run_authority(settings: Settings, options: argparse.Namespace) -> int:
     with secret_file.redirect_output(options):
         return authority(settings, options)

@@ -101,7 +101,7 @@ def _run_command(given: Sequence[str]) -> int:
             setattr(options, name, expand_home(value))
     os.umask(0o077)  # files made here are readable by their owner only
     try:
-        settings = _settings(options)
+        settings = _load_settings(options)
         logs.configure(settings.log_level, settings.log_format)
         if getattr(options, "needs_tenant", False) and options.tenant is None:
             options.tenant = find_only_tenant(settings)
@@ -139,6 +139,6 @@ def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
     return top
 
 
-def _settings(options: argparse.Namespace) -> Settings:
+def _load_settings(options: argparse.Namespace) -> Settings:
     given = {name: getattr(options, name, None) for name in _SETTINGS}
     return load(given, getattr(options, "config", None))

@@ -185,8 +185,8 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     try:
         with ExitStack() as held:
             lines = _open_input(options.file, held)
-            whole = _length(options.file)
-            publisher = held.enter_context(_publisher(settings, options))
+            whole = _count_lines(options.file)
+            publisher = held.enter_context(_create_publisher(settings, options))
             bar = held.enter_context(ProgressBar())
             name = options.name or ("-" if options.file == "-" else Path(options.file).name)
             found = documents(lines_of(lines, options.encoding or ""))
@@ -212,9 +212,9 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     return 1 if report.rejected or report.invalid else 0
 
 
-def _publisher(settings: Settings, options: argparse.Namespace) -> Publisher:
+def _create_publisher(settings: Settings, options: argparse.Namespace) -> Publisher:
     """Return a publisher to the server that options and settings name. Raises BadConfiguration, PublishError."""
-    credentials = _credentials(options.credentials)
+    credentials = _read_credentials(options.credentials)
     if options.to and options.to.startswith(("http://", "https://")):
         return Publisher(options.to, tenant=options.tenant or "", **credentials)
     signer = Signer(KeyFile.read(options.signing)) if options.signing else None
@@ -234,7 +234,7 @@ def _publisher(settings: Settings, options: argparse.Namespace) -> Publisher:
     return Publisher(LocalTransport(settings, tenant, actor, signer.headers if signer else None))
 
 
-def _credentials(files: Sequence[Path]) -> dict[str, str]:
+def _read_credentials(files: Sequence[Path]) -> dict[str, str]:
     """Return the credentials in files from `clients create --json` and `tokens create --json`."""
     found: dict[str, str] = {}
     for file in files:
@@ -263,7 +263,7 @@ def _open_input(file: str, held: ExitStack) -> IO[bytes]:
         raise BadConfiguration(message) from None
 
 
-def _length(file: str) -> int:
+def _count_lines(file: str) -> int:
     """Return the number of lines of a file, or 0 if it is unknown."""
     if file == "-" or not Path(file).is_file():
         return 0
@@ -281,7 +281,7 @@ def _publish_chunks(publisher: Publisher, found: Iterator[Document], name: str, 
         said[digest] += 1
         if document.line >= start:
             key = hashlib.sha256(f"{name}:{said[digest]}:".encode() + text).hexdigest()
-            chunk.append(_line(publisher, document, key))
+            chunk.append(_publish_line(publisher, document, key))
         if len(chunk) == _CHUNK:
             yield chunk
             chunk = []
@@ -289,7 +289,7 @@ def _publish_chunks(publisher: Publisher, found: Iterator[Document], name: str, 
         yield chunk
 
 
-def _line(publisher: Publisher, document: Document, key: str) -> _Line:
+def _publish_line(publisher: Publisher, document: Document, key: str) -> _Line:
     at = document.line, document.line + (0 if document.whole else 1)
     if document.why:
         return _Line(*at, None, document.why)
@@ -308,12 +308,12 @@ def _await_outcomes(
     for chunk in chunks:
         ahead.append(chunk)
         if len(ahead) > _AHEAD:
-            yield _outcomes(publisher, ahead.popleft())
+            yield _collect_outcomes(publisher, ahead.popleft())
     while ahead:
-        yield _outcomes(publisher, ahead.popleft())
+        yield _collect_outcomes(publisher, ahead.popleft())
 
 
-def _outcomes(publisher: Publisher, chunk: list[_Line]) -> list[tuple[_Line, Outcome | None]]:
+def _collect_outcomes(publisher: Publisher, chunk: list[_Line]) -> list[tuple[_Line, Outcome | None]]:
     found = iter(publisher.outcomes([line.receipt for line in chunk if line.receipt is not None], _PATIENCE))
     return [(line, next(found) if line.receipt is not None else None) for line in chunk]
 

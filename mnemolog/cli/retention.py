@@ -39,11 +39,11 @@ async def status(held: Operator, settings: Settings, *, scan: bool, as_json: boo
 
     With `scan`, also search the log's files, which reads the whole topic of facts twice.
     """
-    rows = await _hidden_by_tenant(held)
+    rows = await _summarize_hidden(held)
     places = [*await deployment(settings).find_unpurged()]
     if scan:
         places += await _scan_topics(settings)
-    rows += [_row(None, one.place, one.amount, one.since) for one in places if one.amount]
+    rows += [_make_row(None, one.place, one.amount, one.since) for one in places if one.amount]
     if as_json:
         sys.stdout.write(json.dumps(rows, indent=2) + "\n")
         return 0
@@ -58,7 +58,7 @@ async def status(held: Operator, settings: Settings, *, scan: bool, as_json: boo
     return 0
 
 
-async def _hidden_by_tenant(held: Operator) -> list[dict[str, Any]]:
+async def _summarize_hidden(held: Operator) -> list[dict[str, Any]]:
     """Return the number and age of hidden things, by tenant and kind."""
     oldest: dict[tuple[str, str], int] = {}
     counts: dict[tuple[str, str], int] = defaultdict(int)
@@ -66,10 +66,10 @@ async def _hidden_by_tenant(held: Operator) -> list[dict[str, Any]]:
         at = hidden.tenant, hidden.kind
         counts[at] += 1
         oldest[at] = min(oldest.get(at, hidden.since), hidden.since)
-    return [_row(tenant, kind, count, oldest[tenant, kind]) for (tenant, kind), count in sorted(counts.items())]
+    return [_make_row(tenant, kind, count, oldest[tenant, kind]) for (tenant, kind), count in sorted(counts.items())]
 
 
-def _row(tenant: str | None, kind: str, count: int, since: int | None) -> dict[str, Any]:
+def _make_row(tenant: str | None, kind: str, count: int, since: int | None) -> dict[str, Any]:
     return {
         "tenant": tenant,
         "kind": kind,

@@ -95,7 +95,7 @@ async def _create(
                 raise Unavailable(message)
             if code == 0:
                 made.add(name)
-        there = await _all_of(admin, declared)
+        there = await _wait_for_topics(admin, declared)
     wrong = 0
     for topic in declared:
         said = differences(topic, there[topic.name])
@@ -108,7 +108,7 @@ async def _create(
     return 1 if wrong else 0
 
 
-async def _all_of(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
+async def _wait_for_topics(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
     """Wait until the cluster shows all topics: brokers learn of new ones with a delay."""
     deadline = time.monotonic() + _WAIT
     while len(there := await _describe_declared(admin, declared)) < len(declared):
@@ -178,7 +178,7 @@ async def _print_dead_letters(where: Cluster, options: argparse.Namespace) -> in
 
 def repartition(settings: Settings, options: argparse.Namespace) -> int:
     """Copy the log to new topics; return the exit code."""
-    fresh = replace(settings, partitions=_number(options.to_partitions), topic_prefix=options.to_prefix)
+    fresh = replace(settings, partitions=_parse_number(options.to_partitions), topic_prefix=options.to_prefix)
     old, new = cluster(settings), cluster(fresh)
     if old.prefix == new.prefix:
         message = "--to-prefix must be another prefix than MNEMOLOG_TOPIC_PREFIX: the old topics stay as they are"
@@ -196,7 +196,7 @@ def repartition(settings: Settings, options: argparse.Namespace) -> int:
     return 0
 
 
-def _number(text: str) -> int:
+def _parse_number(text: str) -> int:
     try:
         partition_of(0, int(text))
     except ValueError as error:

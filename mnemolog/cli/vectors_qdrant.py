@@ -44,7 +44,7 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
     async with AsyncExitStack() as stack:
         client = create_qdrant_client(settings)
         stack.push_async_callback(client.close)
-        new = await _model(settings, options.model, client)
+        new = await _open_model(settings, options.model, client)
         now = await resolve_alias(client, new.collection)
         if options.drop:
             return await _drop(client, new.collection, now)
@@ -52,7 +52,7 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
             sys.stdout.write(f"{new.embedder.model} is the current model already\n")
             return 0
         used = pin_indexed_revision(settings.model, await models_in(client, app_name(settings)))
-        old = await _model(settings, used, client)
+        old = await _open_model(settings, used, client)
         log, views = await stack.enter_async_context(_open_sources(settings))
         with ProgressBar() as bar:
             known = old if old.collection.name == now else None
@@ -60,7 +60,7 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
             return _print_migration(await migration.run(accept=options.accept), options.model)
 
 
-async def _model(settings: Settings, name: str, client: AsyncQdrantClient) -> IndexedModel:
+async def _open_model(settings: Settings, name: str, client: AsyncQdrantClient) -> IndexedModel:
     embedder = load_embedder(replace(settings, model=name))
     wanted = describe_collection(settings, embedder)
     return IndexedModel(embedder, await resolve_collection(client, wanted))
@@ -71,14 +71,14 @@ async def _open_sources(settings: Settings) -> AsyncIterator[tuple[KafkaLog, Red
     log, views = KafkaLog(cluster(settings)), store(settings)
     try:
         await log.start()
-        await _caught_up(log, views, range(settings.partitions))
+        await _wait_for_views(log, views, range(settings.partitions))
         yield log, views
     finally:
         await views.close()
         await log.close()
 
 
-async def _caught_up(log: KafkaLog, views: RedisStore, partitions: range) -> None:
+async def _wait_for_views(log: KafkaLog, views: RedisStore, partitions: range) -> None:
     """Wait until the views include everything that is in the log now, or the index would be incomplete.
 
     Raises Unavailable.

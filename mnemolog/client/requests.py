@@ -83,7 +83,7 @@ class ClientRequest(Generic[T]):
     @property
     def encoded_arguments(self) -> bytes:
         """The arguments as JSON. Raises Invalid if JSON does not support a value."""
-        return _json(self.arguments)
+        return _encode_json(self.arguments)
 
     @property
     def target(self) -> str:
@@ -94,7 +94,7 @@ class ClientRequest(Generic[T]):
     @property
     def content(self) -> bytes:
         """The body. Raises Invalid if JSON does not support a value."""
-        return b"" if self.body is None else _json(self.body)
+        return b"" if self.body is None else _encode_json(self.body)
 
     @property
     def headers(self) -> dict[str, str]:
@@ -110,11 +110,11 @@ class ClientRequest(Generic[T]):
             except (ValueError, KeyError, TypeError) as error:
                 message = f"this is no answer of a mnemolog server ({error!r}); check its address"
                 raise Unavailable(message) from error
-        problem = _problem(answer.body)
+        problem = _parse_problem(answer.body)
         if answer.status == HTTPStatus.NOT_FOUND and not _is_missing_data(problem):
             message = f"{answer.server} answers 404 for the route itself: check its address, proxies and version"
             raise Unavailable(message)
-        raise _refusal(answer.status, problem)
+        raise _make_error(answer.status, problem)
 
 
 def _is_missing_data(problem: Json) -> bool:
@@ -128,7 +128,7 @@ def _is_missing_data(problem: Json) -> bool:
             return False
 
 
-def _refusal(status: int, said: Json) -> MnemologError:
+def _make_error(status: int, said: Json) -> MnemologError:
     """Return the error for a problem."""
     detail = str(said.get("detail") or f"the server answers {status}")
     if status == 409:  # noqa: PLR2004 -- Conflict
@@ -149,7 +149,7 @@ def pause(answer: HttpAnswer | None, tries: int, left: float) -> float | None:
     return seconds if seconds < left else None
 
 
-def _problem(body: bytes) -> Json:
+def _parse_problem(body: bytes) -> Json:
     try:
         said = json.loads(body)
     except ValueError:
@@ -157,7 +157,7 @@ def _problem(body: bytes) -> Json:
     return said if isinstance(said, dict) else {}
 
 
-def _json(said: object) -> bytes:
+def _encode_json(said: object) -> bytes:
     try:
         return json.dumps(said, allow_nan=False, ensure_ascii=False, default=_to_text).encode()
     except (TypeError, ValueError, RecursionError) as error:
@@ -186,7 +186,7 @@ def format_name(argument: str, value: object) -> str:
         raise Invalid(message)
     if type(value) is str and value.isascii():
         return value
-    return str(json.loads(_json(value)))  # the value of an enum's member, and no half of a surrogate pair
+    return str(json.loads(_encode_json(value)))  # the value of an enum's member, and no half of a surrogate pair
 
 
 def _clean_arguments(arguments: Mapping[str, Any]) -> Json:
@@ -211,7 +211,7 @@ def make_request(operation: str, read: Callable[[Any], T], /, **given: Any) -> C
 def _format_query(value: object) -> str:
     if isinstance(value, str):
         return value
-    return _to_text(value) if isinstance(value, date | uuid.UUID) else _json(value).decode()
+    return _to_text(value) if isinstance(value, date | uuid.UUID) else _encode_json(value).decode()
 
 
 def _split_batches(items: Iterable[Json], most: int, most_bytes: int) -> Iterator[list[Json]]:
@@ -219,7 +219,7 @@ def _split_batches(items: Iterable[Json], most: int, most_bytes: int) -> Iterato
     batch: list[Json] = []
     size = 0
     for item in items:
-        length = len(_json(item))
+        length = len(_encode_json(item))
         if batch and (len(batch) == most or size + length > most_bytes):
             yield batch
             batch, size = [], 0
@@ -270,7 +270,7 @@ def add_many(
 
 
 def _parse_added(said: Json) -> AddedMany:
-    refused = [_refusal(one["status"], one) for one in said["problems"]]
+    refused = [_make_error(one["status"], one) for one in said["problems"]]
     return AddedMany([models.entry(one) for one in said["items"] if one is not None], refused[0] if refused else None)
 
 

@@ -182,7 +182,7 @@ def _seal_drafts(
     ordinal, last = seen.slot(case.slot)
     sealed: Sealed = []
     for index, draft in enumerate(drafts):
-        head = heads.get(draft.stream) or _head(seen, draft.stream)
+        head = heads.get(draft.stream) or _get_head(seen, draft.stream)
         last = max(case.at, head.last + 1, last)
         fact, record = seal(
             draft, case, time=last, version=head.version, ordinal=ordinal + index, index=index, count=len(drafts),
@@ -195,6 +195,6 @@ def _seal_drafts(
     return sealed
 
 
-def _head(seen: StateReader, name: str) -> StreamHead:
+def _get_head(seen: StateReader, name: str) -> StreamHead:
     found = seen.stream(name)
     return found.head if found else StreamHead(0, hash_chain.start(name), 0)

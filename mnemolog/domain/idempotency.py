@@ -113,10 +113,10 @@ def same_target(seen: StateReader, acceptance: Acceptance, tenant: str, command:
             first = acceptance.facts[0]
             return first.about == _WITH_SOURCE or (first.version > 0 and not first.of)
         case _:
-            return _same_first_fact(seen, acceptance.facts[0], tenant, command)
+            return _has_same_first_fact(seen, acceptance.facts[0], tenant, command)
 
 
-def _same_first_fact(seen: StateReader, first: Answered, tenant: str, command: Command) -> bool:
+def _has_same_first_fact(seen: StateReader, first: Answered, tenant: str, command: Command) -> bool:
     # A creation and an update may have equal parts; what is put under a key may have been either.
     either = isinstance(command, memory.PutMemory)
     misplaced = (
@@ -130,11 +130,15 @@ def _same_first_fact(seen: StateReader, first: Answered, tenant: str, command: C
         case message.DeleteMessage():
             return first.subject == message.entry(command.target.message)
         case session_commands.DeleteEvent():
-            return first.stream == _session(tenant, command.target) and first.subject == entry(command.target.sequence)
+            return first.stream == _name_session_stream(tenant, command.target) and first.subject == entry(
+                command.target.sequence
+            )
         case session_commands.AppendEvents() | session_commands.UpdateEvents():
-            return first.stream == _session(tenant, command.target) and first.subject.startswith("event/")
+            return first.stream == _name_session_stream(tenant, command.target) and first.subject.startswith("event/")
         case session_commands.UpdateSession() | session_commands.DeleteSession() | CompleteExtraction():
-            return first.stream == _session(tenant, command.target) and first.subject == command.target.session
+            return (
+                first.stream == _name_session_stream(tenant, command.target) and first.subject == command.target.session
+            )
         case space.UpdateSpace() | space.DeleteSpace():
             return first.stream == stream(tenant, "space", command.target.space)
         case policy.SetRetention():
@@ -149,12 +153,12 @@ def _same_first_fact(seen: StateReader, first: Answered, tenant: str, command: C
         ):
             return first.stream == name_singleton(tenant, "access") and first.about == access.target_mark(seen, command)
         case _:
-            return _same_owner(seen, first, tenant, command)
+            return _has_same_owner(seen, first, tenant, command)
 
 
-def _same_owner(seen: StateReader, first: Answered, tenant: str, command: Command) -> bool:
+def _has_same_owner(seen: StateReader, first: Answered, tenant: str, command: Command) -> bool:
     if isinstance(command, Erase):
-        return _same_thing(seen, first, tenant, command.target)
+        return _is_same_thing(seen, first, tenant, command.target)
     if kind_of(first.stream) != _ABOUT.get(type(command)):
         return False
     found = seen.stream(first.stream)
@@ -181,7 +185,7 @@ def _same_owner(seen: StateReader, first: Answered, tenant: str, command: Comman
             return True
 
 
-def _same_thing(seen: StateReader, first: Answered, tenant: str, thing: ThingTarget) -> bool:
+def _is_same_thing(seen: StateReader, first: Answered, tenant: str, thing: ThingTarget) -> bool:
     if thing.kind == "message":
         return first.subject == message.entry(thing.id)
     name = stream(tenant, thing.kind, thing.id)
@@ -192,7 +196,7 @@ def _same_thing(seen: StateReader, first: Answered, tenant: str, thing: ThingTar
     return first.stream == name and first.subject == thing.id
 
 
-def _session(tenant: str, target: session_commands.SessionTarget) -> str:
+def _name_session_stream(tenant: str, target: session_commands.SessionTarget) -> str:
     return stream(tenant, "session", target.session)
 
 

@@ -37,51 +37,53 @@ def add_earlier_versions(copy: Mapping[str, Any], earlier: Earlier) -> dict[str,
 
 def page(copy: Mapping[str, Any]) -> str:
     """Return the page, as plain text."""
-    return "\n".join(_lines(copy)) + "\n"
+    return "\n".join(_format_lines(copy)) + "\n"
 
 
-def _lines(copy: Mapping[str, Any]) -> Iterator[str]:
+def _format_lines(copy: Mapping[str, Any]) -> Iterator[str]:
     yield f"What is kept about {copy['user']}"
     yield ""
     if "hold" in copy:
         yield "A legal hold keeps all of this from being deleted."
         yield ""
-    yield from _by_agent("What agents remember", copy["memories"])
-    yield from _by_agent("Messages", copy["messages"])
+    yield from _format_by_agent("What agents remember", copy["memories"])
+    yield from _format_by_agent("Messages", copy["messages"])
     if copy["spaces"]:
         yield from _format_heading("Memory spaces")
-        yield from (f"- {_day(space)}  {space.get('description', 'without a description')}" for space in copy["spaces"])
+        yield from (
+            f"- {_format_day(space)}  {space.get('description', 'without a description')}" for space in copy["spaces"]
+        )
         yield ""
     for session in copy["sessions"]:
-        yield from _format_heading(f"Conversation of {_day(session)}".removesuffix(" of "))
+        yield from _format_heading(f"Conversation of {_format_day(session)}".removesuffix(" of "))
         if "description" in session:
             yield session["description"]
         for event in session["events"]:
             emitter = event["emitter"].get("id") or event["emitter"]["type"]
-            yield f"- {_day(event)}  {emitter}: {event['body'].get('content', '')}"
+            yield f"- {_format_day(event)}  {emitter}: {event['body'].get('content', '')}"
             yield from (
-                f"  until {_day(old, 'until')}: {old['body'].get('content', '')}"
+                f"  until {_format_day(old, 'until')}: {old['body'].get('content', '')}"
                 for old in _list_earlier_values(event, "body")
             )
         yield ""
     if copy.get("searches"):
         yield from _format_heading("Searches")
-        yield from (f"- {_day(one, 'first')}  {text}" for one in copy["searches"] for text in one["texts"])
+        yield from (f"- {_format_day(one, 'first')}  {text}" for one in copy["searches"] for text in one["texts"])
         yield ""
     if copy["credentials"]:
         yield from _format_heading("Credentials")
-        yield from (f"- {one['kind']} {one['id']}, made on {_day(one)}" for one in copy["credentials"])
+        yield from (f"- {one['kind']} {one['id']}, made on {_format_day(one)}" for one in copy["credentials"])
 
 
-def _by_agent(title: str, rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def _format_by_agent(title: str, rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     for agent, kept in groupby(sorted(rows, key=itemgetter("agent")), key=itemgetter("agent")):
         yield from _format_heading(f"{title}: {agent}")
         for row in kept:
             said = f"{row['role'].lower()}: " if "role" in row else ""
             state = row.get("retired") or ("withdrawn" if row.get("withdrawn") else None)
-            yield f"- {_day(row)}  {said}{row['content']}" + (f" ({state})" if state else "")
+            yield f"- {_format_day(row)}  {said}{row['content']}" + (f" ({state})" if state else "")
             for old in _list_earlier_values(row, "content"):
-                yield f"  until {_day(old, 'until')}: {old['content']}"
+                yield f"  until {_format_day(old, 'until')}: {old['content']}"
         yield ""
 
 
@@ -94,5 +96,5 @@ def _list_earlier_values(row: Mapping[str, Any], field: str) -> Sequence[Mapping
     return [old for old in row.get("earlier", ()) if field in old]
 
 
-def _day(row: Mapping[str, Any], name: str = "created") -> str:
+def _format_day(row: Mapping[str, Any], name: str = "created") -> str:
     return str(row.get(name, ""))[:10]

@@ -56,13 +56,13 @@ def slot_of_command(  # noqa: PLR0911 -- one way for each kind of target
             key = command.parts[0].deduplication_key if isinstance(command, space.CreateSpace) else None
             return slot_of(tenant, target.user, command_id if key is None else key)
         case memory.MemoryTarget():
-            return _slot_in(target.memory)
+            return _find_common_slot(target.memory)
         case message.MessageTarget():
-            return _slot_in(target.message)
+            return _find_common_slot(target.message)
         case session_commands.SessionTarget():
-            return _slot_in(target.session, target.space)
+            return _find_common_slot(target.session, target.space)
         case session_commands.InSpace():
-            return _slot_in(target.space)
+            return _find_common_slot(target.space)
         case person.PersonIn():
             return target.slot
         case (
@@ -72,9 +72,9 @@ def slot_of_command(  # noqa: PLR0911 -- one way for each kind of target
             | maintenance.RecordTarget()
             | maintenance.HideTarget()
         ):
-            return _slot_in(target.id)
+            return _find_common_slot(target.id)
         case maintenance.TimerTarget():
-            return _slot_in(target.session)
+            return _find_common_slot(target.session)
         case person.PersonTarget() | policy.Tenant() | access.NewClientTarget() | access.ClientTarget():
             return slot_of(tenant)
         case access.NewTokenTarget() | access.TokenTarget() | access.NewKeyTarget() | access.KeyTarget():
@@ -84,7 +84,7 @@ def slot_of_command(  # noqa: PLR0911 -- one way for each kind of target
 
 
 @lru_cache(maxsize=4_096)
-def _slot_in(*identifiers: str) -> int | None:
+def _find_common_slot(*identifiers: str) -> int | None:
     """Return the slot that all these ids carry; ids of two slots belong to nothing that exists.
 
     Remembered, as an agent speaks of the same session again and again.

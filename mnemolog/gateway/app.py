@@ -83,7 +83,10 @@ _ANSWERED = "mnemolog.answered"
 def create_app(gateway: Gateway) -> Starlette:
     """Return the ASGI app with all routes, and with the console if the settings enable it."""
     app = _App(
-        routes=[*(_console(gateway) if gateway.settings.console else []), *_routes(gateway, operations())],
+        routes=[
+            *(_build_console_routes(gateway) if gateway.settings.console else []),
+            *_build_routes(gateway, operations()),
+        ],
         middleware=[Middleware(NormalizePath)],
     )
     app.router.redirect_slashes = False
@@ -103,7 +106,7 @@ class _App(Starlette):
             try:
                 await app(scope, receive, send)
             except HTTPException as error:
-                await _by_framework(scope["path"], error)(scope, receive, send)
+                await _answer_framework_error(scope["path"], error)(scope, receive, send)
             except Exception as error:
                 if scope["type"] != "http" or _ANSWERED in scope:  # too late for another response: end the connection
                     raise
@@ -174,16 +177,19 @@ def operations() -> tuple[Operation, ...]:
     return table
 
 
-def _console(gateway: Gateway) -> list[Route]:
+def _build_console_routes(gateway: Gateway) -> list[Route]:
     """Return the console's files and the API routes that it calls, which have the same handlers and rights."""
     console = ConsoleAuth(gateway)
     asked = (*NATIVE, *SAP, *AUDIT, *CHANGES, *OVERVIEW, *FORGETTING, *PEOPLE)
     mounted = [replace(one, path=API + one.path) for one in asked if one.entrance != "open"]
     headers = {**files.HEADERS, "cache-control": "no-store"}
-    return [*files.routes(), *_routes(gateway, [*console.operations(), *mounted], console.identify_caller, headers)]
+    return [
+        *files.routes(),
+        *_build_routes(gateway, [*console.operations(), *mounted], console.identify_caller, headers),
+    ]
 
 
-def _routes(
+def _build_routes(
     gateway: Gateway,
     table: Sequence[Operation],
     identify_caller: IdentifyCaller = authenticate,
@@ -269,7 +275,7 @@ class _Endpoint:
                 yield chunk
 
 
-def _by_framework(path: str, error: HTTPException) -> Response:
+def _answer_framework_error(path: str, error: HTTPException) -> Response:
     said = {404: "there is nothing at this path; mind its end: /api/v2 paths have a slash there, /v1 paths none"}
     said[405] = "this path does not take this method"
     return error_response(

@@ -59,7 +59,7 @@ class MonitoringMiddleware:
             return
         headers: list[tuple[bytes, bytes]] = scope["headers"]
         quiet = scope["path"].startswith(_QUIET)
-        watched = self._watcher.start_request(_header(headers, b"traceparent"), traced=not quiet)
+        watched = self._watcher.start_request(_get_header(headers, b"traceparent"), traced=not quiet)
         if watched.trace:
             others = [(name, value) for name, value in headers if name != b"traceparent"]
             scope["headers"] = [*others, (b"traceparent", watched.trace.encode())]
@@ -69,22 +69,22 @@ class MonitoringMiddleware:
             nonlocal status, command
             if message["type"] == "http.response.start":
                 status = message["status"]
-                command = _header(message.get("headers", []), b"mnemolog-command")
+                command = _get_header(message.get("headers", []), b"mnemolog-command")
             await send(message)
 
         try:
             await self._app(scope, receive, send_and_record)
         finally:
-            watched.record_response(_method(scope["method"]), scope.get(ROUTE, _UNMATCHED), status, command)
+            watched.record_response(_normalize_method(scope["method"]), scope.get(ROUTE, _UNMATCHED), status, command)
 
 
-def _header(headers: list[tuple[bytes, bytes]], wanted: bytes) -> str:
+def _get_header(headers: list[tuple[bytes, bytes]], wanted: bytes) -> str:
     """Return the value of a header; empty if it is missing or repeated."""
     found = [value for name, value in headers if name.lower() == wanted]
     return found[0].decode("latin-1") if len(found) == 1 else ""
 
 
-def _method(method: str) -> str:
+def _normalize_method(method: str) -> str:
     """Return a known HTTP method, or OTHER: a caller may send any word."""
     return method if method in {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"} else "OTHER"
 

@@ -76,7 +76,7 @@ def page(described: dict[str, Any]) -> str:
     sections = []
     for path, methods in described["paths"].items():
         for method, operation in methods.items():
-            sections.append(_section(path, method.upper(), operation))
+            sections.append(_format_section(path, method.upper(), operation))
     title = f"{described['info']['title']} {described['info']['version']}"
     return _PAGE.format(
         title=escape(title), about=escape(described["info"]["description"]), sections="\n".join(sections)
@@ -94,7 +94,7 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
         "tags": [operation.tag],
         "summary": operation.summary,
         "parameters": parameters,
-        "responses": _responses(operation, schemas),
+        "responses": _describe_responses(operation, schemas),
     }
     if operation.entrance != "open":
         found["security"] = [{way: []} for way in ("client", "token")]
@@ -128,7 +128,7 @@ def _add_result(model: type[BaseModel], schemas: dict[str, Any]) -> str:
     return name
 
 
-def _responses(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
+def _describe_responses(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
     good: dict[str, Any] = {"description": _MEANING[operation.status]}
     if operation.answer is not None:
         name = operation.answer if isinstance(operation.answer, str) else _add_result(operation.answer, schemas)
@@ -165,7 +165,7 @@ def _lift_refs(schema: Any) -> Any:
     return replace_refs(schema, lambda ref: {"$ref": ref.replace("#/$defs/", COMPONENTS)})
 
 
-def _section(path: str, method: str, operation: dict[str, Any]) -> str:
+def _format_section(path: str, method: str, operation: dict[str, Any]) -> str:
     lines = [
         f"<h2><code>{method} {escape(path)}</code></h2>",
         f"<p>{escape(operation['summary'])}</p>",

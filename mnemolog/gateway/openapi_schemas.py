@@ -16,7 +16,7 @@ _OBJECT = {"type": "object"}
 _AT = "2026-11-18T12:26:40.123000Z"
 
 
-def _resource(
+def _describe_resource(
     example: Mapping[str, Any], optional: Mapping[str, Any] | None = None, **fields: Mapping[str, Any]
 ) -> dict[str, Any]:
     return {
@@ -27,7 +27,7 @@ def _resource(
     }
 
 
-def _ref(name: str) -> dict[str, Any]:
+def _make_ref(name: str) -> dict[str, Any]:
     return {"$ref": f"#/components/schemas/{name}"}
 
 
@@ -35,18 +35,18 @@ def _list(one: Mapping[str, Any]) -> dict[str, Any]:
     return {"type": "array", "items": one}
 
 
-def _page(name: str) -> dict[str, Any]:
+def _describe_page(name: str) -> dict[str, Any]:
     return {
         "type": "object",
-        "properties": {"items": _list(_ref(name)), "offset": _NUMBER, "limit": _NUMBER, "total": _NUMBER},
+        "properties": {"items": _list(_make_ref(name)), "offset": _NUMBER, "limit": _NUMBER, "total": _NUMBER},
         "required": ["items", "offset", "limit", "total"],
     }
 
 
-def _value(name: str) -> dict[str, Any]:
+def _describe_collection(name: str) -> dict[str, Any]:
     return {
         "type": "object",
-        "properties": {"@odata.count": _NUMBER, "value": _list(_ref(name))},
+        "properties": {"@odata.count": _NUMBER, "value": _list(_make_ref(name))},
         "required": ["value"],
     }
 
@@ -157,7 +157,7 @@ EXAMPLES: Mapping[str, Mapping[str, Any]] = {
 """Examples for the schemas that are made from the models of `mnemolog.service`."""
 
 RESOURCES: Mapping[str, dict[str, Any]] = {
-    "Problem": _resource(
+    "Problem": _describe_resource(
         {
             "type": "about:blank",
             "title": "Conflict",
@@ -172,11 +172,11 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         detail=_TEXT,
         optional={"reason": _TEXT, "existing": _TEXT},
     ),
-    "Memory": _resource(_MEMORY, **_KEPT),
-    "Memories": _value("Memory"),
-    "SearchResult": _resource({**_MEMORY, "similarity": 0.76}, **_KEPT, similarity={"type": "number"}),
-    "SearchResults": _value("SearchResult"),
-    "Message": _resource(
+    "Memory": _describe_resource(_MEMORY, **_KEPT),
+    "Memories": _describe_collection("Memory"),
+    "SearchResult": _describe_resource({**_MEMORY, "similarity": 0.76}, **_KEPT, similarity={"type": "number"}),
+    "SearchResults": _describe_collection("SearchResult"),
+    "Message": _describe_resource(
         {
             "id": _ID,
             "agentID": "planner",
@@ -194,8 +194,8 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         metadata=_OBJECT,
         createTimestamp=_TIME,
     ),
-    "Messages": _value("Message"),
-    "RetentionConfig": _resource(
+    "Messages": _describe_collection("Message"),
+    "RetentionConfig": _describe_resource(
         {
             "id": 1,
             "messageDays": 30,
@@ -211,21 +211,21 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         createTimestamp={**_TIME, "type": ["string", "null"]},
         updateTimestamp={**_TIME, "type": ["string", "null"]},
     ),
-    "RetentionPreview": _resource(
+    "RetentionPreview": _describe_resource(
         {"asOf": _AT, "memories": 12, "messages": 0, "usageLogs": 3},
         asOf=_TIME,
         memories=_NUMBER,
         messages=_NUMBER,
         usageLogs=_NUMBER,
     ),
-    "Grant": _resource({"grant": "{…}", "ends": "2026-11-26T09:30:00.000000Z"}, grant=_TEXT, ends=_TEXT),
-    "Token": _resource(
+    "Grant": _describe_resource({"grant": "{…}", "ends": "2026-11-26T09:30:00.000000Z"}, grant=_TEXT, ends=_TEXT),
+    "Token": _describe_resource(
         {"access_token": "eyJ…", "token_type": "bearer", "expires_in": 43_199, "scope": "memory", "jti": _ID},
         access_token=_TEXT,
         token_type=_TEXT,
         expires_in=_NUMBER,
     ),
-    "MemorySpace": _resource(
+    "MemorySpace": _describe_resource(
         {
             "memorySpaceId": _ID,
             "userId": "ada",
@@ -247,8 +247,8 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         createdAt=_TIME,
         deduplicationKey=_MAYBE,
     ),
-    "MemorySpaces": _page("MemorySpace"),
-    "Session": _resource(
+    "MemorySpaces": _describe_page("MemorySpace"),
+    "Session": _describe_resource(
         {
             "id": _ID,
             "participants": ["ada"],
@@ -268,8 +268,8 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         createdAt=_TIME,
         deduplicationKey=_MAYBE,
     ),
-    "Sessions": _page("Session"),
-    "Event": _resource(
+    "Sessions": _describe_page("Session"),
+    "Event": _describe_resource(
         _EVENT,
         sequenceId=_NUMBER,
         body=_OBJECT,
@@ -278,21 +278,21 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         emitterId=_MAYBE,
         createdAt=_TIME,
     ),
-    "Events": _page("Event"),
-    "EventBatch": _resource(
+    "Events": _describe_page("Event"),
+    "EventBatch": _describe_resource(
         {"items": [_EVENT]}, items={"type": "array", "items": {"$ref": "#/components/schemas/Event"}}
     ),
-    "History": _resource(
+    "History": _describe_resource(
         {"entries": [_ENTRY], "unknownStreams": 0}, entries={"type": "array", "items": _OBJECT}, unknownStreams=_NUMBER
     ),
-    "PastState": _resource({"rows": [_PAST], "erased": []}, rows=_ROWS, erased=_ROWS),
-    "PastSearchResults": _resource(
+    "PastState": _describe_resource({"rows": [_PAST], "erased": []}, rows=_ROWS, erased=_ROWS),
+    "PastSearchResults": _describe_resource(
         {"model": "all-MiniLM-L6-v2", "value": [{**_PAST, "similarity": 0.76}], "erased": []},
         model=_TEXT,
         value=_ROWS,
         erased=_ROWS,
     ),
-    "UsageRecords": _resource(
+    "UsageRecords": _describe_resource(
         {
             "records": [
                 {
@@ -311,7 +311,7 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         records=_ROWS,
         total=_NUMBER,
     ),
-    "Receipt": _resource(
+    "Receipt": _describe_resource(
         {
             "id": "note-17",
             "command": "3aebeb15-d66e-597a-891d-05b6dc0b0e4e",
@@ -337,17 +337,21 @@ RESOURCES: Mapping[str, dict[str, Any]] = {
         ],
         "description": "a receipt, for a batch one each in `items`; with its `outcome`, as on its topic, where known",
     },
-    "Spoken": _resource({"jsonrpc": "2.0", "id": 1, "result": {}}, jsonrpc=_TEXT),
-    "Resource": _resource(
+    "Spoken": _describe_resource({"jsonrpc": "2.0", "id": 1, "result": {}}, jsonrpc=_TEXT),
+    "Resource": _describe_resource(
         {"resource": "https://a.example/mcp", "authorization_servers": ["https://id.example"], "scopes_supported": []},
         resource=_TEXT,
         authorization_servers=_TEXTS,
         scopes_supported=_TEXTS,
     ),
-    "Version": _resource({"versionString": "2.49.0"}, versionString=_TEXT),
-    "Health": _resource({"status": "ready", "integrity": {"whole": "2026-11-18T12:26:40.123000Z"}}, status=_TEXT),
-    "Error": _resource({"error": {"code": "404", "message": "there is no memory with this id"}}, error=_OBJECT),
-    "Detail": _resource(
+    "Version": _describe_resource({"versionString": "2.49.0"}, versionString=_TEXT),
+    "Health": _describe_resource(
+        {"status": "ready", "integrity": {"whole": "2026-11-18T12:26:40.123000Z"}}, status=_TEXT
+    ),
+    "Error": _describe_resource(
+        {"error": {"code": "404", "message": "there is no memory with this id"}}, error=_OBJECT
+    ),
+    "Detail": _describe_resource(
         {"detail": "there is no session with this id"}, detail={"type": ["string", "array"], "items": _OBJECT}
     ),
 }

@@ -73,7 +73,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
     async def view(self, command: Any) -> str:
         """Return the lines of a file with their numbers, or the contents of a directory."""
         path = _parse_path(command.path)
-        file = await self._file(path)
+        file = await self._find_file(path)
         if file is None:
             return await self._view_directory(path)
         lines = _get_text(file).split("\n")
@@ -85,7 +85,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
     async def create(self, command: Any) -> str:
         """Create a file."""
         path = _parse_path(command.path)
-        if path == _ROOT or await self._file(path) is not None or await self._list_files(path):
+        if path == _ROOT or await self._find_file(path) is not None or await self._list_files(path):
             message = f"File {path} already exists: change it, or take another name"
             raise ToolError(message)
         await self._check_directory(path)
@@ -146,7 +146,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         if _ROOT in {old, new} or f"{new}/".startswith(f"{old}/"):
             message = f"{old} cannot become {new}"
             raise ToolError(message)
-        if await self._file(new) is not None or await self._list_files(new):
+        if await self._find_file(new) is not None or await self._list_files(new):
             message = f"The destination {new} already exists: take another name"
             raise ToolError(message)
         await self._check_directory(new)
@@ -172,7 +172,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
     async def _view_directory(self, path: str) -> str:
         files = await self._list_files(path)
         if not files and path != _ROOT:
-            raise _missing_path_error(path)
+            raise _make_missing_path_error(path)
         sizes: dict[str, int] = {path: 0}
         for file in files:
             size, parts = len(_get_text(file).encode()), str(file.key)[len(path) + 1 :].split("/")
@@ -186,17 +186,17 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
 
     async def _find_files(self, path: str) -> Sequence[Entry]:
         """Return the file with this path, or the files of this directory. Raises ToolError if there are none."""
-        file = await self._file(path)
+        file = await self._find_file(path)
         files = await self._list_files(path) if file is None else [file]
         if not files:
-            raise _missing_path_error(path)
+            raise _make_missing_path_error(path)
         return files
 
     async def _open_for_edit(self, named: str) -> tuple[str, Entry]:
         path = _parse_path(named)
-        file = await self._file(path)
+        file = await self._find_file(path)
         if file is None:
-            raise _missing_path_error(path)
+            raise _make_missing_path_error(path)
         self._check_unchanged(file)
         return path, file
 
@@ -208,11 +208,11 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
     async def _check_directory(self, path: str) -> None:
         """Raise ToolError if a file has the name of a directory in this path: the files below could not be listed."""
         while (path := posixpath.dirname(path)) != _ROOT:
-            if await self._file(path) is not None:
+            if await self._find_file(path) is not None:
                 message = f"{path} is a file, not a directory: take another name"
                 raise ToolError(message)
 
-    async def _file(self, path: str) -> Entry | None:
+    async def _find_file(self, path: str) -> Entry | None:
         return await find_by_key(self._memory, self._user, self._agent, path)
 
     async def _list_files(self, path: str) -> list[Entry]:
@@ -279,7 +279,7 @@ def _parse_path(named: str) -> str:
     raise ToolError(message)
 
 
-def _missing_path_error(path: str) -> ToolError:
+def _make_missing_path_error(path: str) -> ToolError:
     return ToolError(f"The path {path} does not exist. Please provide a valid path.")
 
 

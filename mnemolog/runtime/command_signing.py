@@ -81,11 +81,11 @@ class Signatory:
         at = self._clock()
         grant, half = self._grants.get((tenant, actor), ("", 0))
         if at >= half:
-            grant = self.grant(tenant, actor, "own", self._key().public).grant
+            grant = self.grant(tenant, actor, "own", self._get_own_key().public).grant
             if len(self._grants) >= _REMEMBERED:
                 self._grants.clear()
             self._grants[tenant, actor] = grant, at + self._lifetime // 2
-        return signed_headers(self._key(), grant, headers, value, to_text(at))
+        return signed_headers(self._get_own_key(), grant, headers, value, to_text(at))
 
     def grant(self, tenant: str, actor: str, identifier: str, key: str) -> IssuedGrant:
         """Grant a public key, starting now.
@@ -112,7 +112,7 @@ class Signatory:
         key = {"id": "own", "tenant": tenant, "actor": actor, "key": seed.hex(), "grant": grant()}
         return Signer(KeyFile(key), renew=grant)
 
-    def _key(self) -> SigningKey:
+    def _get_own_key(self) -> SigningKey:
         if self._own is None:
             self._own = SigningKey(secrets.token_bytes(_SEED))
         return self._own

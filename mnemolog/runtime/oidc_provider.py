@@ -43,19 +43,19 @@ class IssuerProvider:
 
     async def address(self) -> str:
         """Return the URL of the page where people sign in. Raises Unavailable."""
-        return get_endpoint(await self._description(), "authorization_endpoint")
+        return get_endpoint(await self._fetch_description(), "authorization_endpoint")
 
     async def find_logout_url(self) -> str | None:
         """Return the URL of the page where people sign out there, or None if none is known. Never raises."""
         try:
-            url = get_endpoint(await self._description(), "end_session_endpoint")
+            url = get_endpoint(await self._fetch_description(), "end_session_endpoint")
         except (Unavailable, ValueError):
             return None
         return f"{url}{'&' if '?' in url else '?'}{urlencode({'client_id': self.client})}"
 
     async def redeem(self, form: Mapping[str, str]) -> Mapping[str, Any]:
         """Return the tokens for a code, or the issuer's `error`. Raises Unavailable."""
-        described = await self._description()
+        described = await self._fetch_description()
         headers, secret = {"accept": "application/json"}, self._settings.oidc_client_secret
         form = {**form, "client_id": self.client}
         if secret and "client_secret_post" in described.get("token_endpoint_auth_methods_supported", ()):
@@ -70,7 +70,7 @@ class IssuerProvider:
         except (OSError, ValueError) as error:
             raise _report_unavailable(error) from None
 
-    async def _description(self) -> Mapping[str, Any]:
+    async def _fetch_description(self) -> Mapping[str, Any]:
         async with self._fetching:
             now = time.monotonic()
             if self._described is not None and now - self._fetched < _LIFETIME:

@@ -28,9 +28,9 @@ async def record_reads(settings: Settings, found: Mapping[str, int] | None, scop
         return
     at, scope = now(), scope or UsageScope()
     try:
-        found = dict.fromkeys(await _tenants(settings), 0) if found is None else found
+        found = dict.fromkeys(await _list_tenants(settings), 0) if found is None else found
         records = [
-            UsageRecord(_key(at, tenant, scope), tenant, ACTOR, "audit", scope, at, at, 1, count)
+            UsageRecord(_make_key(at, tenant, scope), tenant, ACTOR, "audit", scope, at, at, 1, count)
             for tenant, count in found.items()
         ]
         if records:
@@ -40,11 +40,11 @@ async def record_reads(settings: Settings, found: Mapping[str, int] | None, scop
         sys.stderr.write(f"this read could not be recorded in the usage log: {error}\n")
 
 
-async def _tenants(settings: Settings) -> Iterable[str]:
+async def _list_tenants(settings: Settings) -> Iterable[str]:
     async with operator(settings) as hand:
         rows = [*await hand.queries.all_clients(), *await hand.queries.all_tokens()]
     return {row["tenant"] for row in rows}
 
 
-def _key(at: int, tenant: str, scope: UsageScope) -> str:
+def _make_key(at: int, tenant: str, scope: UsageScope) -> str:
     return make_id(at, slot_of_scope(tenant, scope), secrets.token_bytes(32), 0)

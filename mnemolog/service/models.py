@@ -83,7 +83,7 @@ def parse_request(model: type[R], arguments: Mapping[str, Any]) -> R:
     for field in fields:
         if field["type"] == "extra_forbidden":
             *path, name = field["loc"][1:]
-            field["msg"] = describe_unknown("field", str(name), _field_names(model, path))
+            field["msg"] = describe_unknown("field", str(name), _list_field_names(model, path))
         elif field["type"] == "model_type":  # pydantic would name our class
             field["msg"] = "must be a JSON object"
     fields.sort(key=lambda field: field["type"] != "extra_forbidden")  # it often explains the others
@@ -127,11 +127,11 @@ def dump_result(result: BaseModel | None) -> bytes:
     return b"" if result is None else result.__pydantic_serializer__.to_json(result, by_alias=True)
 
 
-def _field_names(annotation: Any, path: list[str | int]) -> list[str]:
+def _list_field_names(annotation: Any, path: list[str | int]) -> list[str]:
     """Return the fields of the model that a path leads to, through lists and unions."""
     if not (isinstance(annotation, type) and issubclass(annotation, BaseModel)):
-        return [name for inner in get_args(annotation) for name in _field_names(inner, path)]
+        return [name for inner in get_args(annotation) for name in _list_field_names(inner, path)]
     for index, step in enumerate(path):
         if isinstance(step, str) and step in annotation.model_fields:
-            return _field_names(annotation.model_fields[step].annotation, path[index + 1 :])
+            return _list_field_names(annotation.model_fields[step].annotation, path[index + 1 :])
     return list(annotation.model_fields)

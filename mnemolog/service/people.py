@@ -63,7 +63,7 @@ class People(UseCases):
         ctx.principal.require_access(request.user, _NOUN)
         person = await self.ports.people.views.person(ctx.tenant, request.user)
         if not person.known:
-            raise _unknown_person([])
+            raise _make_unknown_person_error([])
         self.ports.record_usage(ctx, "read", 1, invoker=request.user)
         return _make_person(person)
 
@@ -76,7 +76,7 @@ class People(UseCases):
         copy["searches"] = await self._find_searches(ctx, user)
         similar, compared = await self._find_similar(ctx, user, _COMPARED)
         if not any(rows for rows in copy.values() if isinstance(rows, list)):
-            raise _unknown_person(similar)
+            raise _make_unknown_person_error(similar)
         self.ports.record_usage(ctx, "read", 1, invoker=user)
         earlier = await self.ports.audits.read_earlier_values(ctx.tenant, changeable(copy))
         return PersonCopy(**add_earlier_versions(copy, earlier), similar=similar, compared=compared)
@@ -89,7 +89,7 @@ class People(UseCases):
         records = await people.finder.find_person(ctx.tenant, user)
         similar, _ = await self._find_similar(ctx, user)
         if not (records or similar or await self._find_searches(ctx, user)):
-            raise _unknown_person([])
+            raise _make_unknown_person_error([])
         if records:  # otherwise, checking that somebody is gone would store the name again
             self.ports.record_usage(ctx, "count", len(records.rows), invoker=user)
         memories = sum(kind_of(row) == "memory" for row in records.rows)
@@ -108,7 +108,7 @@ class People(UseCases):
         people, user = self.ports.people, request.user
         ctx.principal.require_access(user, _NOUN)
         if not user.strip() or len(user) > NAME_LIMIT:
-            raise _unknown_person([])
+            raise _make_unknown_person_error([])
         # The name is part of the id: once it is erased, nothing could tell that a key is used for somebody else.
         ctx.command_id = command = None if ctx.idempotency_key is None else self.ports.bus.make_id(ctx, user)
         first = await people.finder.find_request(ctx.tenant, command) if command else None
@@ -130,7 +130,7 @@ class People(UseCases):
         """Protect a person's data from deletion."""
         people, user = self.ports.people, request.user
         if ctx.principal.user not in {None, user} or not await people.finder.find_person(ctx.tenant, user):
-            raise _unknown_person([])
+            raise _make_unknown_person_error([])
         await people.holds.place(ctx, user, request.reason)
         person = _make_person(await people.views.person(ctx.tenant, user))
         return Held(**person.model_dump(include=None if ctx.principal.sees(user) else {"user", "hold"}))
@@ -153,7 +153,7 @@ class People(UseCases):
         if not await people.edges.wait_briefly(edge):
             records = await people.finder.find_person(ctx.tenant, user, before_edge(extent))
             if not records and not await self._find_searches(ctx, user):
-                raise _unknown_person((await self._find_similar(ctx, user, _COMPARED))[0])
+                raise _make_unknown_person_error((await self._find_similar(ctx, user, _COMPARED))[0])
         begun = await people.begin(ctx, user, extent, records)
         if self.ports.recorder is not None:  # waits for a write of the usage log, which may run on this loop
             await asyncio.to_thread(self.ports.recorder.forget, UsageFilter(ctx.tenant, invoker=user))
@@ -178,7 +178,7 @@ class People(UseCases):
         ]
 
 
-def _unknown_person(similar: list[str]) -> ServiceError:
+def _make_unknown_person_error(similar: list[str]) -> ServiceError:
     names = ", ".join(map(repr, similar[:_NAMED]))
     hint = f", but these users have similar names: {names}" if names else ""
     return ServiceError(Reason.NOT_FOUND, f"nothing is kept of this person{hint}")

@@ -80,7 +80,7 @@ class ErasablePeople:
             raise ServiceError(Failure.LATE, detail)
         for note in await self.views.notes(ctx.tenant, user):
             if note.id == identifier:
-                return await self._hidden(ctx, note)
+                return await self._hide_remains(ctx, note)
         home = slot_of(ctx.tenant)
         ctx.positions[home] = await self.edges.read_position(home)
         ended = await self.finder.find_request(ctx.tenant, extent.request) if extent.request else None
@@ -104,7 +104,7 @@ class ErasablePeople:
                     down.update(lagging := await self.edges.wait(ctx, note.extent["edge"]))
                 if lagging:
                     continue
-            if (await self._hidden(ctx, note)).left:
+            if (await self._hide_remains(ctx, note)).left:
                 self._blocked[note.id] = holds
 
     async def explain_delay(self, note: Note) -> Literal["lag", "hold"] | None:
@@ -123,15 +123,17 @@ class ErasablePeople:
         gone = records.spaces - left.spaces
         sessions = {one: _erase("session", one) for one, space in records.sessions.items() if space not in gone}
         left.sessions = {one: records.sessions[one] for one in await self._send(ctx, sessions)}
-        left.events = await self._send(ctx, {one: Hide(target=HideTarget(**_target(one))) for one in records.events})
+        left.events = await self._send(
+            ctx, {one: Hide(target=HideTarget(**_describe_target(one))) for one in records.events}
+        )
         events = sorted(set(records.events).difference(left.events))
         while events:  # more than once only for an event with hundreds of versions
-            await self._send(ctx, {one: EraseRange(target=EraseTarget(**_target(one))) for one in events})
+            await self._send(ctx, {one: EraseRange(target=EraseTarget(**_describe_target(one))) for one in events})
             events = await self.finder.find_unfinished(ctx.tenant, events)
         await self._send(ctx, {one: RevokeToken(target=TokenTarget(token=one)) for one in records.tokens})
         return left
 
-    async def _hidden(self, ctx: Context, note: Note) -> Progress:
+    async def _hide_remains(self, ctx: Context, note: Note) -> Progress:
         """Hide what is left of a note's data, and close the note if that was all."""
         extent = Extent.model_validate(note.extent) if note.extent else None
         records = await self._find_records(note)
@@ -184,5 +186,5 @@ def _erase(kind: Literal["space", "session"], identifier: str) -> Erase:
     return Erase(target=ThingTarget(kind=kind, id=identifier))
 
 
-def _target(event: EventRef) -> dict[str, Any]:
+def _describe_target(event: EventRef) -> dict[str, Any]:
     return {"kind": "session", "id": event.session, "entry": entry(event.sequence)}

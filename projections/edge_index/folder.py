@@ -118,7 +118,7 @@ def load(folder: Path, *, trusted: bool) -> tuple[engine.EdgeShard, Inventory] |
         return None
     try:
         shard = _load_shard(folder / SHARD)
-        holds = _inventory(shard)
+        holds = _read_inventory(shard)
     except BaseException as error:
         if "WouldBlock" in str(error):  # an older version, which does not use our lock, has it open
             message = f"the vector index in {folder} is open in another process; only one can use it"
@@ -154,14 +154,16 @@ def _write_json(path: Path, value: object) -> None:
     draft.replace(path)
 
 
-def _inventory(shard: engine.EdgeShard) -> Inventory:
+def _read_inventory(shard: engine.EdgeShard) -> Inventory:
     """Return the inventory of a shard. Raises Corrupt if it does not match the newest checkpoint."""
     missing = {TENANT, OWNER, PARTITION} - shard.info().payload_schema.keys()
     if missing:
         message = f"its payload indexes are missing: {', '.join(sorted(missing))}"
         raise Corrupt(message)
     # With vectors, to check that these can be read.
-    request = engine.ScrollRequest(limit=PARTITIONS, filter=_marks(), with_payload=True, with_vector=True)
+    request = engine.ScrollRequest(
+        limit=PARTITIONS, filter=_make_checkpoint_filter(), with_payload=True, with_vector=True
+    )
     marks = [record.payload or {} for record in shard.scroll(request)[0]]
     none: dict[str, Any] = {POINTS: 0, BATCH: 0, DOOMED: []}
     newest = max(marks, key=lambda mark: int(mark[BATCH]), default=none)
@@ -176,10 +178,10 @@ def _inventory(shard: engine.EdgeShard) -> Inventory:
 
 def points_in(shard: engine.EdgeShard) -> int:
     """Return the number of points in a shard, without checkpoints."""
-    return shard.count(engine.CountRequest()) - shard.count(engine.CountRequest(filter=_marks()))
+    return shard.count(engine.CountRequest()) - shard.count(engine.CountRequest(filter=_make_checkpoint_filter()))
 
 
-def _marks() -> engine.Filter:
+def _make_checkpoint_filter() -> engine.Filter:
     """Return a filter that matches only checkpoints."""
     return engine.Filter(must_not=[engine.IsEmptyCondition(PARTITION)])
 

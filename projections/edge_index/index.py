@@ -196,7 +196,7 @@ class EdgeVectors:
             require_disk_space(self._folder)
         with self._writing:
             self._gone.add(removed)
-            stored = self._versions([*latest, *removed])
+            stored = self._read_versions([*latest, *removed])
             fresh = {
                 key: (payload(point), vector)
                 for key, (point, vector) in latest.items()
@@ -257,7 +257,7 @@ class EdgeVectors:
     def _upsert(self, points: list[engine.Point]) -> None:
         self._shard.update(engine.UpdateOperation.upsert_points(points))
 
-    def _versions(self, keys: Sequence[uuid.UUID]) -> dict[uuid.UUID, int]:
+    def _read_versions(self, keys: Sequence[uuid.UUID]) -> dict[uuid.UUID, int]:
         """Return the stored version of each id that exists.
 
         Conditional writes are not needed, as only this process writes.
@@ -286,18 +286,18 @@ class EdgeVectors:
         return self._search(whose, query, top, some)
 
     def _search(self, whose: str, query: NDArray[np.float32], top: int, some: set[str] | None) -> list[VectorHit]:
-        mine = _filter(whose, some)
+        mine = _make_filter(whose, some)
         with self._state.lock_for_reading():
             if self._closed:
                 message = "the vector index was closed during the search; try again shortly"
                 raise Unavailable(message)
-            hits = self._nearest(query, mine, top + 1)
+            hits = self._find_nearest(query, mine, top + 1)
             if cut_through_equals(hits, top):
                 members = self._shard.count(engine.CountRequest(filter=mine))
-                hits = self._nearest(query, mine, members, lower_threshold(hits[top]))
+                hits = self._find_nearest(query, mine, members, lower_threshold(hits[top]))
         return rank_hits(hits, top)
 
-    def _nearest(
+    def _find_nearest(
         self, query: NDArray[np.float32], mine: engine.Filter, limit: int, above: float | None = None
     ) -> list[VectorHit]:
         request = engine.SearchRequest(
@@ -316,7 +316,7 @@ class EdgeVectors:
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point."""
         with self._state.lock_for_reading():
-            found = self._versions([uuid.UUID(identifier) for identifier in identifiers])
+            found = self._read_versions([uuid.UUID(identifier) for identifier in identifiers])
         return [identifier for identifier in identifiers if uuid.UUID(identifier) in found]
 
     async def count(self) -> int:
@@ -358,7 +358,7 @@ class _RemovedIds:
             del self._since[oldest]
 
 
-def _filter(whose: str, some: Iterable[str] | None = None) -> engine.Filter:
+def _make_filter(whose: str, some: Iterable[str] | None = None) -> engine.Filter:
     # The owner's digest includes the tenant, and each further condition would make a search a fifth slower.
     conditions: list[Any] = [engine.FieldCondition(OWNER, match=engine.MatchValue(whose))]
     if some is not None:

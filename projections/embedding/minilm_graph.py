@@ -33,7 +33,7 @@ def sentence_graph(weights: Weights) -> ModelProto:
     hidden = _add_embeddings(graph)
     layers = sum(name.endswith("attention.self.query.weight") for name in weights)
     for number in range(layers):
-        hidden = _layer(graph, f"encoder.layer.{number}", hidden, mask)
+        hidden = _add_layer(graph, f"encoder.layer.{number}", hidden, mask)
     _add_pooling(graph, hidden)
     return graph.model()
 
@@ -106,7 +106,7 @@ def _add_embeddings(graph: _Graph) -> str:
     return graph.add_layer_norm("embeddings", graph.node("Add", words, graph.node("Add", places, segment)))
 
 
-def _layer(graph: _Graph, name: str, hidden: str, mask: str) -> str:
+def _add_layer(graph: _Graph, name: str, hidden: str, mask: str) -> str:
     """Add a layer of the encoder: attention, then two linear layers, each added to its input and normalised."""
     projections = graph.layers(f"{name}.attention.self", ["query", "key", "value"])
     attended = graph.node("Attention", hidden, *projections, mask, domain=_RUNTIME, num_heads=_HEADS)

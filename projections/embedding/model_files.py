@@ -132,7 +132,7 @@ def digest(folder: Path) -> str:
     found = sorted({path for pattern in _CONTENT for path in folder.rglob(pattern)})
     whole = hashlib.sha256()
     for path in found:
-        whole.update(f"{path.relative_to(folder).as_posix()} {_sha256(path)}\n".encode())
+        whole.update(f"{path.relative_to(folder).as_posix()} {_hash_file(path)}\n".encode())
     return whole.hexdigest()
 
 
@@ -170,7 +170,7 @@ def _list_candidates(model: BuiltinModel) -> Iterator[Path]:
 
 def _check_digests(model: BuiltinModel, folder: Path) -> None:
     for name, expected in model.digests.items():
-        found = _sha256(folder / name) if (folder / name).is_file() else "missing"
+        found = _hash_file(folder / name) if (folder / name).is_file() else "missing"
         if found != expected:
             message = (
                 f"{folder / name} is not the file of {model.repository}: SHA-256 {found}, not {expected};"
@@ -179,6 +179,6 @@ def _check_digests(model: BuiltinModel, folder: Path) -> None:
             raise WrongFilesError(message)
 
 
-def _sha256(path: Path) -> str:
+def _hash_file(path: Path) -> str:
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()

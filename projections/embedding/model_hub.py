@@ -62,7 +62,7 @@ def find_cached_folders(model: BuiltinModel) -> Iterator[Path]:
     """Yield the folders of this machine's cache that may have the model, without using the network."""
     for revision in model.revisions:
         try:
-            yield _snapshot(model, revision, local_files_only=True)
+            yield _download_snapshot(model, revision, local_files_only=True)
         except OSError:
             continue
 
@@ -77,7 +77,7 @@ def download(model: BuiltinModel, *, force: bool) -> None:
             try:
                 if force:  # without the hub, the client would silently return what its cache has
                     model_info(model.repository, revision=revision, timeout=_TIMEOUT)
-                _snapshot(model, revision, force_download=force)
+                _download_snapshot(model, revision, force_download=force)
             except Exception as error:  # noqa: BLE001 -- the client's errors have no base class in common
                 reasons.append(str(error.__cause__ or error).strip().partition("\n")[0].rstrip("."))
             else:
@@ -91,7 +91,7 @@ def download(model: BuiltinModel, *, force: bool) -> None:
     raise Unavailable(message)
 
 
-def _snapshot(model: BuiltinModel, revision: str, **options: Any) -> Path:
+def _download_snapshot(model: BuiltinModel, revision: str, **options: Any) -> Path:
     from huggingface_hub import snapshot_download
     from huggingface_hub.utils.tqdm import disable_progress_bars
 

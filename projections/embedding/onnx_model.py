@@ -99,7 +99,7 @@ class OnnxEmbedder:
         self._threads = threads or min(cores(), _MOST_THREADS)
         try:
             self._tokenizer: Any = import_module("tokenizers").Tokenizer.from_file(str(folder / TOKENIZER))
-            self._by_all = _session(folder, self._threads)
+            self._by_all = _load_session(folder, self._threads)
         except Exception as error:
             message = f"the export in {folder} cannot be loaded: {error}"
             raise UnusableModelError(message) from error
@@ -117,14 +117,14 @@ class OnnxEmbedder:
         """The session for batches. A program that only searches needs none, and saves a copy of the weights."""
         with suppress(Exception):  # the files may have been removed or replaced; the other session works, too
             if self._threads > 1 and ModelExport.read(self._folder) == self._export:
-                return _session(self._folder, 1)
+                return _load_session(self._folder, 1)
         return self._by_all
 
     def _prove(self, folder: Path) -> None:
         """Raise UnusableModelError unless some texts get the expected vectors."""
         texts, proof = list(self._export.proof), np.asarray(list(self._export.proof.values()))
         try:
-            together = run_steps(self._steps(texts, _LOT_TOKENS, with_tokens=False, session=self._by_all))
+            together = run_steps(self._embed_in_steps(texts, _LOT_TOKENS, with_tokens=False, session=self._by_all))
             found = np.asarray(
                 [[one.vector for one in together], [vector for text in texts for vector in self.embed([text])]]
             )
@@ -148,13 +148,13 @@ class OnnxEmbedder:
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
         """Return a normalised float32 vector (a numpy row) for each text, in order."""
-        return [encoding.vector for encoding in run_steps(self._steps(texts, _LOT_TOKENS, with_tokens=False))]
+        return [encoding.vector for encoding in run_steps(self._embed_in_steps(texts, _LOT_TOKENS, with_tokens=False))]
 
     def encode_in_steps(self, texts: Sequence[str]) -> Steps:
         """Encode texts, with a pause after each lot of this thread. Meanwhile, the others work on."""
-        return self._steps(texts, _LOT_TOKENS // 2, with_tokens=self._has_tokens)
+        return self._embed_in_steps(texts, _LOT_TOKENS // 2, with_tokens=self._has_tokens)
 
-    def _steps(self, texts: Sequence[str], lot: int, *, with_tokens: bool, session: Any = None) -> Steps:
+    def _embed_in_steps(self, texts: Sequence[str], lot: int, *, with_tokens: bool, session: Any = None) -> Steps:
         """Embed in lots of about `lot` tokens.
 
         1. Split each distinct text into the model's windows, usually one.
@@ -260,7 +260,7 @@ class OnnxEmbedder:
         return made
 
 
-def _session(folder: Path, threads: int) -> Any:
+def _load_session(folder: Path, threads: int) -> Any:
     """Load the graph, to be run with this number of threads."""
     runtime = import_module("onnxruntime")  # by name, so that the type checker does not have to read it
     options = runtime.SessionOptions()

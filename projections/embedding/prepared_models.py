@@ -77,11 +77,13 @@ def prepare(model: str, models: Path) -> OnnxEmbedder:
             _write_draft(model, draft)
             for path in (*draft.iterdir(), draft):
                 fsync_path(path)
-            _refusal(folder).unlink(missing_ok=True)
+            _locate_refusal(folder).unlink(missing_ok=True)
             draft.rename(folder)
             fsync_path(models)
         except UnexportableError as error:
-            _refusal(folder).write_text(json.dumps({"reason": str(error), "made_with": _versions()}), "utf-8")
+            _locate_refusal(folder).write_text(
+                json.dumps({"reason": str(error), "made_with": _read_versions()}), "utf-8"
+            )
             raise
         finally:
             shutil.rmtree(draft, ignore_errors=True)
@@ -91,8 +93,8 @@ def prepare(model: str, models: Path) -> OnnxEmbedder:
 def refusal(model: str, models: Path) -> str | None:
     """Return why a model could not be exported with the installed libraries; None if it is not known to fail."""
     try:
-        said = json.loads(_refusal(folder_for(model, models)).read_bytes())
-        return str(said["reason"]) if said["made_with"] == _versions() else None
+        said = json.loads(_locate_refusal(folder_for(model, models)).read_bytes())
+        return str(said["reason"]) if said["made_with"] == _read_versions() else None
     except (OSError, ValueError, TypeError, KeyError):
         return None
 
@@ -109,7 +111,7 @@ def _write_draft(model: str, draft: Path) -> None:
         raise UnexportableError(str(error).replace(str(draft), "the draft")) from error
 
 
-def _versions() -> dict[str, str]:
+def _read_versions() -> dict[str, str]:
     """Return the version of each library that an export depends on, "" for those that are not installed."""
     found = {}
     for library in _LIBRARIES:
@@ -120,5 +122,5 @@ def _versions() -> dict[str, str]:
     return found
 
 
-def _refusal(folder: Path) -> Path:
+def _locate_refusal(folder: Path) -> Path:
     return folder.with_name(f"{folder.name}.refused.json")

@@ -55,11 +55,11 @@ class QueryBatcher:
         """Embed batches until no query waits."""
         try:
             while taken := self._take_batch():
-                await self._batch(taken)
+                await self._embed_batch(taken)
         finally:
             self._busy -= 1  # no await since the queue was found empty
 
-    async def _batch(self, taken: Sequence[_PendingQuery]) -> None:
+    async def _embed_batch(self, taken: Sequence[_PendingQuery]) -> None:
         """Embed a batch. If that fails, try its queries one by one."""
         texts = [one.text for one in taken]
         try:
@@ -69,7 +69,7 @@ class QueryBatcher:
                 _settle(taken[0], error)
                 return
             for one in taken:
-                await self._batch([one])
+                await self._embed_batch([one])
         else:
             for one, encoding in zip(taken, encodings, strict=True):
                 _settle(one, encoding)

@@ -61,7 +61,7 @@ def write(model: str, folder: Path) -> None:
     """Export a model into a folder, and verify the result. Raises UnexportableError."""
     original = SentenceTransformerEmbedder(model)
     loaded = original._model  # noqa: SLF001 -- the model to export
-    inputs = _inputs(loaded)
+    inputs = _list_inputs(loaded)
     texts = samples(original._window or 512)  # noqa: SLF001 -- some texts must be longer than the window
     expected = np.asarray(original.embed(texts))
     tokenizer = loaded.tokenizer
@@ -103,7 +103,7 @@ def _export_graph(
         raise UnexportableError(str(error).replace(str(folder), "the draft")) from error
 
 
-def _inputs(loaded: Any) -> list[str]:
+def _list_inputs(loaded: Any) -> list[str]:
     """Return the inputs of the model. Raises UnexportableError for features that would not be exported correctly."""
     first = loaded[0]
     if type(first).__name__ != "Transformer" or getattr(loaded.tokenizer, "backend_tokenizer", None) is None:
@@ -132,7 +132,7 @@ def _trace(loaded: Any, inputs: Sequence[str], file: Path, *, dynamo: bool) -> N
     """Write the model's graph: token ids in, normalised vectors out, for any number and length of texts."""
     torch = import_module("torch")
 
-    class Whole(torch.nn.Module):  # type: ignore[name-defined,misc] # torch is known by name only
+    class ExportedModel(torch.nn.Module):  # type: ignore[name-defined,misc] # torch is known by name only
         """The model as one function."""
 
         def __init__(self) -> None:
@@ -157,7 +157,7 @@ def _trace(loaded: Any, inputs: Sequence[str], file: Path, *, dynamo: bool) -> N
         axes = {name: {0: "texts", 1: "tokens"} for name in inputs}
         shapes = {"dynamic_axes": axes | {"vectors": {0: "texts"}}}
     with _suppress_warnings(), torch.no_grad():
-        torch.onnx.export(Whole().eval(), arguments, str(file), dynamo=dynamo, verbose=False, **names, **shapes)
+        torch.onnx.export(ExportedModel().eval(), arguments, str(file), dynamo=dynamo, verbose=False, **names, **shapes)
     if not dynamo:  # separate weights are mapped into memory, not read: saves 80 MiB for the default model
         onnx = import_module("onnx")
         onnx.save_model(

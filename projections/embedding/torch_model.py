@@ -119,7 +119,7 @@ class SentenceTransformerEmbedder:
         if not distinct:
             return []
         with self._turns:
-            windows = self._windows(distinct)
+            windows = self._split_windows(distinct)
         vectors: dict[str, Matrix] = {}
         short = sorted((text for text in distinct if text not in windows), key=len)
         for picked in pack_batches(short, [len(text) // _CHARACTERS_A_TOKEN for text in short], self._batch):
@@ -136,7 +136,7 @@ class SentenceTransformerEmbedder:
         )
         return np.asarray(encoded, dtype=np.float32)
 
-    def _windows(self, texts: list[str]) -> dict[str, list[dict[str, list[int]]]]:
+    def _split_windows(self, texts: list[str]) -> dict[str, list[dict[str, list[int]]]]:
         """Return the windows of each text that needs more than one, as the tokenizer's fields."""
         if self._window is None:
             return {}
@@ -181,19 +181,19 @@ class HashingEmbedder:
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
         """Return a normalised float32 vector (a numpy row) for each text, in order."""
-        known: dict[str, Matrix] = {text: self._vector(text) for text in dict.fromkeys(texts)}
+        known: dict[str, Matrix] = {text: self._compute_vector(text) for text in dict.fromkeys(texts)}
         return cast("Sequence[Sequence[float]]", [known[text] for text in texts])
 
-    def _vector(self, text: str) -> Matrix:
+    def _compute_vector(self, text: str) -> Matrix:
         row = np.zeros(self.dimension, dtype=np.float32)
-        for feature in _features(text):
+        for feature in _extract_features(text):
             code = zlib.crc32(feature.encode("utf-8", "surrogatepass"))
             # One bit is the sign, so that unrelated texts are orthogonal on average.
             row[(code >> 1) % self.dimension] += 1.0 if code & 1 else -1.0
         return normalise_vector(row)
 
 
-def _features(text: str) -> Iterator[str]:
+def _extract_features(text: str) -> Iterator[str]:
     """Yield the words of a text and their trigrams, with the ends of words marked."""
     for word in re.findall(r"\w+", text.lower()):
         marked = f"<{word}>"

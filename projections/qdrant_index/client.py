@@ -108,7 +108,7 @@ async def ensure(client: AsyncQdrantClient, wanted: Collection) -> None:
     Raises ModelMismatchError if the collection in use belongs to another model, and there is no migration to this one.
     """
     with translate_errors():
-        _new_enough((await client.info()).version)
+        _check_version((await client.info()).version)
         named = await resolve_alias(client, wanted)
         if named not in {None, wanted.name} and not await client.collection_exists(wanted.name):
             message = (
@@ -147,7 +147,7 @@ async def resolve_collection(client: AsyncQdrantClient, wanted: Collection) -> C
 async def prepare(client: AsyncQdrantClient, wanted: Collection) -> None:
     """Create the collection beside the one in use."""
     with translate_errors():
-        _new_enough((await client.info()).version)
+        _check_version((await client.info()).version)
         await _create(client, wanted)
 
 
@@ -216,7 +216,7 @@ async def _create(client: AsyncQdrantClient, wanted: Collection) -> None:
         require_completed(await client.create_payload_index(wanted.name, name, schema, wait=True))
 
 
-def _new_enough(version: str) -> None:
+def _check_version(version: str) -> None:
     found = re.match(r"(\d+)\.(\d+)", version)
     if found is None or tuple(map(int, found.groups())) < _OLDEST:
         wanted = ".".join(map(str, _OLDEST))

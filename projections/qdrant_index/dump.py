@@ -37,10 +37,10 @@ class QdrantDump:
     async def points(self) -> AsyncIterator[StoredPoint]:
         """Yield all points except checkpoints and markers of removed points."""
         for name in await self._list_collections():
-            async for point in self._points(name):
+            async for point in self._scroll_points(name):
                 yield point
 
-    async def _points(self, name: str) -> AsyncIterator[StoredPoint]:
+    async def _scroll_points(self, name: str) -> AsyncIterator[StoredPoint]:
         following = None
         while True:
             with translate_errors():

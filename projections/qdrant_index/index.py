@@ -109,7 +109,7 @@ class QdrantVectors:
         checkpoint.
         """
         latest = newest(points, self._collection.dimension)
-        writes = [self._removal(gone)] if gone else []
+        writes = [self._make_removal(gone)] if gone else []
         by_version = sorted(latest.values(), key=lambda each: each[0].version)
         writes += [
             _upsert(version, list(group)) for version, group in groupby(by_version, lambda each: each[0].version)
@@ -136,14 +136,14 @@ class QdrantVectors:
         query = check_vector(vector, self._collection.dimension).tolist()
         if top < 1:
             return []
-        mine = _filter(scope, among)
+        mine = _make_filter(scope, among)
         if among is None and await self._is_crowded(scope):
-            return rank_hits(await self._nearest(query, mine, top, exact=False), top)
-        hits = await self._nearest(query, mine, top + 1)
+            return rank_hits(await self._find_nearest(query, mine, top, exact=False), top)
+        hits = await self._find_nearest(query, mine, top + 1)
         if cut_through_equals(hits, top):
             with translate_errors():
                 members = (await self._client.count(self._collection.name, count_filter=mine, exact=True)).count
-            hits = await self._nearest(query, mine, members, lower_threshold(hits[top]))
+            hits = await self._find_nearest(query, mine, members, lower_threshold(hits[top]))
         return rank_hits(hits, top)
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
@@ -195,7 +195,7 @@ class QdrantVectors:
             known = self._counted[scope] = (now, counted.count)
         return known[1] > self._exact_up_to
 
-    async def _nearest(
+    async def _find_nearest(
         self, query: list[float], mine: models.Filter, limit: int, above: float | None = None, *, exact: bool = True
     ) -> list[VectorHit]:
         try:
@@ -222,10 +222,10 @@ class QdrantVectors:
         for result in results:
             require_completed(result)
 
-    def _removal(self, gone: Sequence[str]) -> models.UpsertOperation:
+    def _make_removal(self, gone: Sequence[str]) -> models.UpsertOperation:
         """Return the write that replaces removed points by markers, whether they exist or not."""
         markers = [
-            models.PointStruct(id=identifier, vector=self._blank(), payload={GONE: int(self._clock())})
+            models.PointStruct(id=identifier, vector=self._make_zero_vector(), payload={GONE: int(self._clock())})
             for identifier in dict.fromkeys(gone)
         ]
         return models.UpsertOperation(upsert=models.PointsList(points=markers))
@@ -236,7 +236,7 @@ class QdrantVectors:
         The first checkpoint is inserted, every later one only updated.
         """
         said = {PARTITION: partition, OFFSET: checkpoint}
-        point = models.PointStruct(id=str(make_checkpoint_id(partition)), vector=self._blank(), payload=said)
+        point = models.PointStruct(id=str(make_checkpoint_id(partition)), vector=self._make_zero_vector(), payload=said)
         seen = self._seen[partition]
         if seen is None:
             return models.UpsertOperation(
@@ -263,7 +263,7 @@ class QdrantVectors:
             )
         self._swept = now
 
-    def _blank(self) -> list[float]:
+    def _make_zero_vector(self) -> list[float]:
         return [0.0] * self._collection.dimension
 
 
@@ -277,7 +277,7 @@ def _match_older_version(version: int) -> models.Filter:
     return models.Filter(must=[models.FieldCondition(key=VERSION, range=models.Range(lt=version))])
 
 
-def _filter(scope: Scope, among: Sequence[str] | None = None) -> models.Filter:
+def _make_filter(scope: Scope, among: Sequence[str] | None = None) -> models.Filter:
     conditions: list[models.Condition] = [
         models.FieldCondition(key=TENANT, match=models.MatchValue(value=scope.tenant)),
         models.FieldCondition(key=OWNER, match=models.MatchValue(value=owner(scope))),

@@ -88,7 +88,7 @@ class MemoryRanking:
         cosines = list(near.values())
         if len(cosines) > 1 and cosines[0] - cosines[1] < _ROUNDING < cosines[0]:  # only a tie needs the texts
             self._words = await self._match_words()
-            near |= await self._compare(query.vector, self._name(self._words.identical[:wanted]))
+            near |= await self._compare(query.vector, self._list_names(self._words.identical[:wanted]))
         return [Candidate(name, cosine, cosine) for name, cosine in near.items()], exhausted
 
     async def _score_both(self, query: Encoding | None, wanted: int) -> tuple[list[Candidate], bool]:
@@ -97,7 +97,7 @@ class MemoryRanking:
         places = select_best(
             words.scores, _BY_WORDS * wanted, None if words.meeting is None else np.flatnonzero(words.meeting)
         )
-        names = self._name([*places, *words.identical[:wanted]])
+        names = self._list_names([*places, *words.identical[:wanted]])
         no_more_words = len(places) < _BY_WORDS * wanted or threshold is not None
         if query is None:
             return [Candidate(name, self._score_words(name), None) for name in names], no_more_words
@@ -120,7 +120,7 @@ class MemoryRanking:
             candidates = [
                 one for one in candidates if one.similarity is not None and meets_threshold(one.similarity, threshold)
             ]
-        identical = set(self._name(self._words.identical))
+        identical = set(self._list_names(self._words.identical))
         top = max((one.score for one in candidates), default=0.0)
         least = top - _ROUNDING if self._question.mode == "meaning" else 0.0
         raised = [
@@ -136,19 +136,19 @@ class MemoryRanking:
             if not len(fitting):
                 return {}, True
             if len(fitting) * _SCAN < len(words.meeting):
-                among = [name.id for name in self._name(fitting.tolist())]
+                among = [name.id for name in self._list_names(fitting.tolist())]
             else:
                 top = top * len(words.meeting) // len(fitting)
         hits = await self._nearest(vector, top, among)
         exhausted = len(hits) < top or not meets_threshold(hits[-1].similarity, self._question.threshold or 0.0)
         if words.meeting is not None:
             hits = [hit for hit in hits if (place := words.place(hit[:2])) is not None and words.meeting[place]]
-        return _by_name(hits), exhausted
+        return _index_by_name(hits), exhausted
 
     async def _compare(self, vector: Sequence[float], names: Sequence[TextVersion]) -> Cosines:
-        return _by_name(await self._nearest(vector, len(names), [name.id for name in names])) if names else {}
+        return _index_by_name(await self._nearest(vector, len(names), [name.id for name in names])) if names else {}
 
-    def _name(self, places: Sequence[int]) -> list[TextVersion]:
+    def _list_names(self, places: Sequence[int]) -> list[TextVersion]:
         return list(dict.fromkeys(self._words.names[place] for place in places))
 
     def _score_words(self, name: TextVersion) -> float:
@@ -156,5 +156,5 @@ class MemoryRanking:
         return 0.0 if place is None else float(self._words.scores[place])
 
 
-def _by_name(hits: Sequence[VectorHit]) -> Cosines:
+def _index_by_name(hits: Sequence[VectorHit]) -> Cosines:
     return {TextVersion(hit.id, hit.version): hit.similarity for hit in hits}

@@ -60,8 +60,10 @@ class MessageTable:
             return
         texts = [row["content"] for row in rows]
         self.texts.add([label_text(row) for row in rows])
-        self.conversation = np.append(self.conversation, [_number(self.conversations, row["group"]) for row in rows])
-        self.speaker = np.append(self.speaker, [_number(self.speakers, row.get("name", "")) for row in rows])
+        self.conversation = np.append(
+            self.conversation, [_assign_number(self.conversations, row["group"]) for row in rows]
+        )
+        self.speaker = np.append(self.speaker, [_assign_number(self.speakers, row.get("name", "")) for row in rows])
         self.number = np.append(self.number, [row["number"] for row in rows])
         self.time = np.append(self.time, [row.get("said", row["created"]) for row in rows])
         self.length = np.append(self.length, [len(text.encode()) for text in texts])
@@ -69,10 +71,10 @@ class MessageTable:
         self.by_assistant = np.append(self.by_assistant, [row["role"] == "ASSISTANT" for row in rows])
         self.asks = np.append(self.asks, [any(mark in text for mark in _QUESTION_MARKS) for text in texts])
         self.embedded = np.append(self.embedded, np.zeros(len(rows), bool))
-        self._link(rows)
+        self._link_neighbours(rows)
         self.ids += [row["id"] for row in rows]
 
-    def _link(self, rows: Sequence[Row]) -> None:
+    def _link_neighbours(self, rows: Sequence[Row]) -> None:
         neighbours = np.pad(self.neighbours, ((0, 0), (0, len(rows))), constant_values=NONE)
         for place, row in enumerate(rows, len(self)):
             earlier = self._last.get(row["group"], NONE)
@@ -117,5 +119,5 @@ class MessageTable:
         return recent
 
 
-def _number(numbers: dict[str, int], name: str) -> int:
+def _assign_number(numbers: dict[str, int], name: str) -> int:
     return numbers.setdefault(name, len(numbers))

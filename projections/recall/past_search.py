@@ -44,7 +44,7 @@ class PastSearch:
             return matches
 
         ranking = MemoryRanking(
-            self._question, nearest=self._nearest, match_words=get_matches, read_hits=self._read_hits
+            self._question, nearest=self._find_nearest, match_words=get_matches, read_hits=self._read_hits
         )
         await ranking.prepare()
         return await ranking.rank(query)
@@ -64,15 +64,17 @@ class PastSearch:
         identical += [at for at, row in rows.items() if row["content"] == query and (meeting is None or meeting[at])]
         return WordMatches(names, places, today.texts.scores(query), today.texts, meeting, identical)
 
-    async def _nearest(self, vector: Sequence[float], top: int, among: Sequence[str] | None) -> Sequence[VectorHit]:
+    async def _find_nearest(
+        self, vector: Sequence[float], top: int, among: Sequence[str] | None
+    ) -> Sequence[VectorHit]:
         replayed = self._replayed.keys() if among is None else self._replayed.keys() & among
         hits = [
             VectorHit(row["id"], row["text_version"], float(np.clip(np.dot(np.asarray(own), vector), 0, 1)))
             for row, own in (self._replayed[identifier] for identifier in replayed)
         ]
-        return rank_hits([*hits, *await self._nearest_unchanged(vector, top, among)], top)
+        return rank_hits([*hits, *await self._find_nearest_unchanged(vector, top, among)], top)
 
-    async def _nearest_unchanged(
+    async def _find_nearest_unchanged(
         self, vector: Sequence[float], top: int, among: Sequence[str] | None
     ) -> list[VectorHit]:
         kept, wanted = np.flatnonzero(self._kept), top

@@ -78,11 +78,11 @@ class Client(Redis):
         if (
             isinstance(error, MovedError) and "path" not in self._first.connection_kwargs
         ):  # a Unix socket leads to one node only
-            self._slots[error.slot_id] = self._node(error.host, error.port)
+            self._slots[error.slot_id] = self._get_node_pool(error.host, error.port)
         elif not isinstance(error, ResponseError):
             self._slots = {slot: node for slot, node in self._slots.items() if node is not pool}
 
-    def _node(self, host: str, port: int) -> BlockingConnectionPool:
+    def _get_node_pool(self, host: str, port: int) -> BlockingConnectionPool:
         first = self._first
         settings = {**first.connection_kwargs, "port": port}
         if host:  # empty means the same host
@@ -153,7 +153,7 @@ class Link:
     async def ask(self, *commands: RedisCommand) -> list[Any]:
         """Send commands in limited chunks and return their replies. Raises the first error among them."""
         replies: list[Any] = []
-        for chunk in _chunks(commands):
+        for chunk in _pack_chunks(commands):
             async with asyncio.timeout(self._timeout):
                 await self._connection.send_packed_command(chunk)
                 replies += [await self._connection.read_response() for _ in chunk]
@@ -256,7 +256,7 @@ def _explain_error(error: Exception) -> Exception:
     return kind(f"the state store (Redis) cannot answer: {text}; try again shortly")
 
 
-def _chunks(commands: Iterable[RedisCommand]) -> Iterable[list[bytes]]:
+def _pack_chunks(commands: Iterable[RedisCommand]) -> Iterable[list[bytes]]:
     chunk: list[bytes] = []
     size = 0
     for command in commands:
@@ -275,7 +275,7 @@ _SCANNED = 500
 
 async def scan_keys(wire: RedisTransport, prefix: str) -> AsyncIterator[list[bytes]]:
     """Yield the keys that begin with a prefix, some at a time, maybe twice. Redis walks through all its keys."""
-    cursor, pattern = b"0", _literal(prefix) + "*"
+    cursor, pattern = b"0", _escape_pattern(prefix) + "*"
     while True:
         async with wire.link(prefix) as link:
             ((cursor, keys),) = await link.ask(("SCAN", cursor, "MATCH", pattern, "COUNT", _SCANNED))
@@ -285,6 +285,6 @@ async def scan_keys(wire: RedisTransport, prefix: str) -> AsyncIterator[list[byt
             return
 
 
-def _literal(text: str) -> str:
+def _escape_pattern(text: str) -> str:
     """Return a pattern that matches exactly this text."""
     return "".join(f"\\{letter}" if letter in "*?[]^\\" else letter for letter in text)

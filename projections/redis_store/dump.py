@@ -40,7 +40,7 @@ class RedisDump:
     async def rows(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredRow]:
         """Yield rows with their places."""
         names = await self._versions.names(partition)
-        async for keys in self._keys(names.rows, None if only is None else [names.row(key) for key in only]):
+        async for keys in self._scan_keys(names.rows, None if only is None else [names.row(key) for key in only]):
             (found,) = await self._wire.ask(("MGET", *keys))
             for key, row in zip(keys, found, strict=True):
                 if row is not None:
@@ -50,13 +50,13 @@ class RedisDump:
         """Yield indexes with their members. A sorted set knows its own size."""
         names = await self._versions.names(partition)
         prefix = names.index("")
-        async for keys in self._keys(prefix, None if only is None else [names.index(name) for name in only]):
+        async for keys in self._scan_keys(prefix, None if only is None else [names.index(name) for name in only]):
             some = [key.removeprefix(prefix.encode()).decode() for key in keys]
             firsts = (("ZRANGE", key, 0, _STEP - 1, "WITHSCORES") for key in keys)
             scores, *pages = await self._wire.ask(("ZMSCORE", names.directory, *some), *firsts)
             for name, score, page in zip(some, scores, pages, strict=True):
                 if page or score is not None:
-                    yield StoredIndex(name, *await self._digest(names, name, page), listed=score == b"0")
+                    yield StoredIndex(name, *await self._digest_index(names, name, page), listed=score == b"0")
         if only is None:
             async for name in self._find_dangling_names(names):
                 yield StoredIndex(name, 0, 0)
@@ -78,7 +78,7 @@ class RedisDump:
         """Close every connection."""
         await self._wire.close()
 
-    async def _digest(self, names: PartitionKeys, index: str, page: Sequence[bytes]) -> tuple[int, int]:
+    async def _digest_index(self, names: PartitionKeys, index: str, page: Sequence[bytes]) -> tuple[int, int]:
         """Return the digest and the number of an index's members, given their first page."""
         digest, size, stem = 0, 0, stem_of(index)
         while True:
@@ -100,7 +100,7 @@ class RedisDump:
                     yield name.decode()
             start += _STEP
 
-    async def _keys(self, prefix: str, only: Sequence[str] | None) -> AsyncIterator[list[bytes]]:
+    async def _scan_keys(self, prefix: str, only: Sequence[str] | None) -> AsyncIterator[list[bytes]]:
         if only is not None:
             for at in range(0, len(only), _STEP):
                 yield [key.encode() for key in only[at : at + _STEP]]

@@ -114,19 +114,19 @@ class RedisFiles:
         await self._wire.close()
 
     async def _rewrite(self) -> None:
-        kept = await self._idle()
+        kept = await self._wait_until_idle()
         if kept.log:
             await self._wire.ask(("BGREWRITEAOF",))
-            if (await self._idle()).log_failed:
+            if (await self._wait_until_idle()).log_failed:
                 message = "the append-only file could not be rewritten; Redis' log says why"
                 raise Unavailable(message)
         if kept.snapshots:
             await self._wire.ask(("BGSAVE",))
-            if (await self._idle()).snapshot_failed:
+            if (await self._wait_until_idle()).snapshot_failed:
                 message = "the snapshot could not be written; Redis' log says why"
                 raise Unavailable(message)
 
-    async def _idle(self) -> Persistence:
+    async def _wait_until_idle(self) -> Persistence:
         """Wait until Redis is not writing a file, and return the status then."""
         while True:
             kept = await self._read_persistence()

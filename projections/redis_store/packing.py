@@ -75,7 +75,7 @@ def pack_name(name: str) -> bytes:
 def pack_row(key: str, fields: Mapping[str, Any], places: Places) -> bytes:
     """Return a row as it is stored. Raises ValueError or TypeError for values that are not JSON."""
     lines = b"".join([b"\n%b\t%b" % (pack_name(name), _pack_value(value)) for name, value in fields.items()])
-    if lines.startswith(repeated := _id_line(key)):
+    if lines.startswith(repeated := _pack_id_line(key)):
         lines = _OWN_ID + lines.removeprefix(repeated)
     deflate = zlib.compressobj(wbits=_WINDOW, memLevel=2, zdict=_DICTIONARY)
     return lines + _END + deflate.compress(canonical_json.dumps_without_fractions(places)) + deflate.flush()
@@ -84,13 +84,13 @@ def pack_row(key: str, fields: Mapping[str, Any], places: Places) -> bytes:
 def unpack_fields(row: bytes, key: str) -> dict[str, Any]:
     """Return the fields of a stored row. Raises Corrupt."""
     if row.startswith(_OWN_ID):
-        row = _id_line(key) + row.removeprefix(_OWN_ID)
+        row = _pack_id_line(key) + row.removeprefix(_OWN_ID)
     try:
         parts = row[: row.index(_END)].replace(b"\t", b"\n").split(b"\n")
         names = [_NAMES.get(name) or canonical_json.reread(name) for name in parts[1::2]]
         return dict(zip(names, canonical_json.reread(b"[%b]" % b",".join(parts[2::2])), strict=True))
     except ValueError:
-        raise _corruption_error() from None
+        raise _make_corruption_error() from None
 
 
 def unpack_places(row: bytes) -> Places:
@@ -99,7 +99,7 @@ def unpack_places(row: bytes) -> Places:
         text = zlib.decompressobj(_WINDOW, _DICTIONARY).decompress(row.partition(_END)[2])
         return {family: (index, score) for family, (index, score) in canonical_json.reread(text).items()}
     except (ValueError, zlib.error):
-        raise _corruption_error() from None
+        raise _make_corruption_error() from None
 
 
 @lru_cache(1_024)
@@ -129,7 +129,7 @@ def unpack_member(member: bytes, stem: str) -> tuple[int, str]:
     return int.from_bytes(member[:_SCORE], "big") - _ZERO, key
 
 
-def _id_line(key: str) -> bytes:
+def _pack_id_line(key: str) -> bytes:
     return b'\n%b\t"%b"' % (_LETTERS["id"], key.rpartition("/")[2].encode())
 
 
@@ -142,5 +142,5 @@ def _pack_value(value: Any) -> bytes:
     return canonical_json.dumps_without_fractions(value) if type(value) is str else canonical_json.dumps(value)
 
 
-def _corruption_error() -> Corrupt:
+def _make_corruption_error() -> Corrupt:
     return Corrupt("a row in Redis was changed by another program: run mnemolog projections rebuild")

@@ -17,11 +17,11 @@ if at and not string.find(at, '{CURRENT}', 1, true) then return {{at}} end
 """Views of another release may have other types under the same keys: of them, only the checkpoint is read."""
 
 
-def _script(body: str) -> Script:
+def _make_script(body: str) -> Script:
     return Script(_PRELUDE + body)
 
 
-ROWS = _script("""
+ROWS = _make_script("""
 local found = {at}
 for n = 2, #KEYS do
   local row = redis.call('GET', KEYS[n])
@@ -31,7 +31,7 @@ return found
 """)
 """KEYS checkpoint, rows; ARGV `places` for each row whose fields are not needed -> checkpoint, rows."""
 
-ATTACH = _script("""
+ATTACH = _make_script("""
 if at == ARGV[1] then return {at} end
 for n = 2, #KEYS, 2 do
   if redis.call('EXISTS', KEYS[n]) == 1 then redis.call('HSET', KEYS[n + 1], ARGV[n], ARGV[n + 1]) end
@@ -40,24 +40,24 @@ return {at}
 """)
 """KEYS checkpoint, each row and its attachments; ARGV the mark of discarded views, names and values -> checkpoint."""
 
-ATTACHMENTS = _script("""
+ATTACHMENTS = _make_script("""
 local found = {at}
 for n = 2, #KEYS do found[n] = redis.call('HGET', KEYS[n], ARGV[1]) end
 return found
 """)
 """KEYS checkpoint, the attachments of rows; ARGV a name -> checkpoint, values."""
 
-COUNT = _script("return {at, redis.call('ZCARD', KEYS[2])}")
+COUNT = _make_script("return {at, redis.call('ZCARD', KEYS[2])}")
 """KEYS checkpoint, index -> checkpoint, members."""
 
-NAMES = _script("""
+NAMES = _make_script("""
 local names, sizes = redis.call('ZRANGE', KEYS[2], ARGV[2], ARGV[3], 'BYLEX', 'LIMIT', 0, ARGV[4]), {}
 for n, name in ipairs(names) do sizes[n] = redis.call('ZCARD', ARGV[1] .. name) end
 return {at, names, sizes}
 """)
 """KEYS checkpoint, directory; ARGV what keys of indexes begin with, both bounds, limit -> checkpoint, names, sizes."""
 
-OFFSETS = _script("""
+OFFSETS = _make_script("""
 local size, limit = redis.call('LLEN', KEYS[2]), tonumber(ARGV[3])
 local function below(rank, offset) return tonumber(redis.call('LINDEX', KEYS[2], rank)) < offset end
 local function rank_of(offset)
@@ -76,7 +76,7 @@ return {at, first < stop and redis.call('LRANGE', KEYS[2], first, stop - 1) or {
 """)
 """KEYS checkpoint, list; ARGV start, below, limit, `first` or `last` -> checkpoint, offsets."""
 
-PAGE = _script(r"""
+PAGE = _make_script(r"""
 local whole, bytes, matches = ARGV[2] == 'rows', tonumber(ARGV[3]), tonumber(ARGV[4])
 local members = redis.call('ZRANGE', KEYS[2], unpack(ARGV, 6 + 3 * matches))
 local seen, sure, found, lost = 0, 0, {}, 0

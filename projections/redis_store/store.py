@@ -97,7 +97,7 @@ class RedisStore:
                     await redis_discard.remove(link, names)
                     continue
                 lost = stored is None and names != sure
-                answer = None if lost or isinstance(stored, str) else _verdict(stored, follows, checkpoint)
+                answer = None if lost or isinstance(stored, str) else _judge_batch(stored, follows, checkpoint)
                 if answer == "applied":
                     start = stored.offset if isinstance(stored, Checkpoint) else 0
                     if await _write(link, names, ops, start, checkpoint):
@@ -124,7 +124,7 @@ class RedisStore:
                 self._versions.follow(partition, stored)
             elif stored is not None or not await self._versions.refresh_version(partition):
                 return None if stored == redis_discard.DISCARDED else stored
-        raise _moving_error(partition)
+        raise _make_moving_error(partition)
 
     async def discard(self, partition: int) -> None:
         """Refuse reads of a partition until it is filled again. The next `apply` deletes the old rows first."""
@@ -265,7 +265,7 @@ class RedisStore:
                 need = "the end of the log is not known yet" if wanted is None else f"offset {wanted} is needed"
                 message = f"the projection of partition {partition} is being refilled: it has {has}, {need}; try again"
                 raise Unavailable(message)
-        raise _moving_error(partition)
+        raise _make_moving_error(partition)
 
 
 class _Scan:
@@ -328,7 +328,7 @@ class _Scan:
         return [entry for entry in entries if fits(entry[2], self._matches)]
 
 
-def _verdict(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint) -> Applied:
+def _judge_batch(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint) -> Applied:
     if stored is not None and stored.offset >= checkpoint.offset:
         return "duplicate"
     return "behind" if (stored.offset if stored else 0) < follows else "applied"
@@ -350,5 +350,5 @@ async def _write(link: Link, names: PartitionKeys, ops: Sequence[Op], start: int
     return await link.transaction([*commands, ("SET", names.checkpoint, text_of(checkpoint))]) is not None
 
 
-def _moving_error(partition: int) -> Unavailable:
+def _make_moving_error(partition: int) -> Unavailable:
     return Unavailable(f"partition {partition} is moving between versions of the projections; try again")

@@ -49,10 +49,13 @@ def build_matches(condition: Condition | None) -> tuple[Match, ...]:
     """Return the matches for a condition on metadata: first those that can be checked without parsing JSON."""
     if condition is None or not condition.tests:
         return ()
-    return (*(Match(_METADATA, part) for part in _parts(condition)), Match(_METADATA, "", condition=condition))
+    return (
+        *(Match(_METADATA, part) for part in _list_required_texts(condition)),
+        Match(_METADATA, "", condition=condition),
+    )
 
 
-def _parts(condition: Condition) -> Iterator[str]:
+def _list_required_texts(condition: Condition) -> Iterator[str]:
     """Yield texts that occur in the JSON of all metadata that meet a condition."""
     for test in condition.tests:
         if isinstance(test, AnyOf) or test.how == "$nin" or None in test.values:  # these need no certain key

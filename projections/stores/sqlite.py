@@ -76,7 +76,7 @@ class SqliteStore:
         """The error if a reader found the file damaged. The process must end then, as the log is in the same file."""
         self.altered: set[str] = set()
         """The keys of rows that were refused because somebody edited them."""
-        if self._meta("version") != str(VERSION):
+        if self._load_meta("version") != str(VERSION):
             self.clear()
 
     # ---- writes ------------------------------------------------------------------------------------------------------
@@ -89,7 +89,7 @@ class SqliteStore:
         batch = Batch(self._db)
         self._db.execute("BEGIN IMMEDIATE")
         try:
-            stored = self._checkpoint()
+            stored = self._load_checkpoint()
             if stored is not None and stored.offset >= checkpoint.offset:
                 answer: Applied = "duplicate"
             elif (stored.offset if stored else 0) < follows:
@@ -109,7 +109,7 @@ class SqliteStore:
     async def checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the stored checkpoint."""
         del partition
-        return self._checkpoint()
+        return self._load_checkpoint()
 
     async def discard(self, partition: int) -> None:
         """Delete all views and the checkpoint."""
@@ -130,7 +130,7 @@ class SqliteStore:
                 message = f"the views cannot be written ({error})"
                 raise Unavailable(message) from error
 
-        await self._answer(write, at_once=False)
+        await self._run_read(write, at_once=False)
         self.on_attached(len(attachments))
 
     # ---- reads -------------------------------------------------------------------------------------------------------
@@ -138,7 +138,7 @@ class SqliteStore:
     async def read_checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the stored checkpoint, as readers see it."""
         del partition
-        return self._read(_checkpoint_in)
+        return self._read(_read_checkpoint)
 
     async def rows(self, partition: int, keys: Sequence[str]) -> Sequence[Row | None]:
         """Return the rows with these keys, in order; None for missing ones."""
@@ -159,7 +159,7 @@ class SqliteStore:
             found = {row[0]: parse_checked_row(*row) for row in rows}
             return [found.get(key) for key in keys]
 
-        return await self._answer(read, at_once=len(keys) <= _FEW)
+        return await self._run_read(read, at_once=len(keys) <= _FEW)
 
     async def page(  # noqa: PLR0913 -- options, by name
         self,
@@ -178,15 +178,15 @@ class SqliteStore:
         asked = (index, skip, limit, newest_first, tuple(matches), after, tuple(unwanted))
         pages = self._fresh.pages(index) if self._fresh and not unwanted else None
         if pages is None:
-            return await self._page(*asked)
+            return await self._read_page(*asked)
         if (known := pages.get(asked)) is not None:
             return known
-        found = await self._page(*asked)
+        found = await self._read_page(*asked)
         if found:  # what nobody has is not kept, or any guess would take room
             pages[asked] = found
         return found
 
-    async def _page(
+    async def _read_page(
         self,
         index: str,
         skip: int,
@@ -231,11 +231,11 @@ class SqliteStore:
             return list(islice(fitting, skip, end))
 
         if matches or unwanted:
-            return await self._answer(sift, at_once=False)
+            return await self._run_read(sift, at_once=False)
         if limit is None and not skip and len(all_of_it := self._read(partial(read, _FEW + 1, 0))) <= _FEW:
             return all_of_it
         limit = _MAX if limit is None else min(limit, _MAX)
-        return await self._answer(partial(read, limit, skip), at_once=end is not None and end <= _FEW)
+        return await self._run_read(partial(read, limit, skip), at_once=end is not None and end <= _FEW)
 
     async def count(self, partition: int, index: str, matches: Sequence[Match] = ()) -> int:
         """Return the number of rows in an index that match."""
@@ -252,7 +252,7 @@ class SqliteStore:
             )
             return sum(fits(parse_checked_row(*row), matches) for row in database.execute(sql, (index, *traces)))
 
-        return await self._answer(read, at_once=not matches)
+        return await self._run_read(read, at_once=not matches)
 
     async def names(
         self, partition: int, beginning: str, *, after: str = "", limit: int | None = None
@@ -265,7 +265,7 @@ class SqliteStore:
             with closing(database.execute(sql, (max(beginning, after), after))) as found:
                 return list(islice(takewhile(lambda index: index[0].startswith(beginning), found), limit))
 
-        return await self._answer(read, at_once=limit is not None and limit <= _FEW_NAMES)
+        return await self._run_read(read, at_once=limit is not None and limit <= _FEW_NAMES)
 
     async def offsets(
         self, partition: int, name: str, *, limit: int, start: int = 0, below: int = NO_END, last: bool = False
@@ -281,12 +281,12 @@ class SqliteStore:
         """Return the attachment with this name of each row, or None."""
         del partition
         sql = 'SELECT key, value FROM view_rows CROSS JOIN view_attachments ON "row" = id AND name = ? WHERE key IN'
-        found = await self._answer(lambda db: dict(select_in(db, sql, keys, name)), at_once=len(keys) <= _FEW_NAMES)
+        found = await self._run_read(lambda db: dict(select_in(db, sql, keys, name)), at_once=len(keys) <= _FEW_NAMES)
         return [found.get(key) for key in keys]
 
     def renew(self) -> None:
         """Delete the views if they were found to differ from the log. For the sequencing process, before it begins."""
-        if self._meta(_DISTRUSTED) is not None:
+        if self._load_meta(_DISTRUSTED) is not None:
             self.clear()
 
     def clear(self) -> None:
@@ -309,7 +309,7 @@ class SqliteStore:
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
-    async def _answer(self, ask: Callable[[sqlite3.Connection], _T], *, at_once: bool) -> _T:
+    async def _run_read(self, ask: Callable[[sqlite3.Connection], _T], *, at_once: bool) -> _T:
         return self._read(ask) if at_once else await asyncio.to_thread(self._read, ask)
 
     def _read(self, ask: Callable[[sqlite3.Connection], _T]) -> _T:
@@ -332,10 +332,10 @@ class SqliteStore:
             message = f"the views cannot be read ({error}); if that lasts, restore the data folder from a backup"
             raise Unavailable(message) from error
 
-    def _checkpoint(self) -> Checkpoint | None:
-        return _checkpoint_in(self._db)
+    def _load_checkpoint(self) -> Checkpoint | None:
+        return _read_checkpoint(self._db)
 
-    def _meta(self, name: str) -> str | None:
+    def _load_meta(self, name: str) -> str | None:
         return _read_meta(self._db, name)
 
     def _put_meta(self, name: str, value: str) -> None:
@@ -363,7 +363,7 @@ def _read_meta(database: sqlite3.Connection, name: str) -> str | None:
     return row[0] if row else None
 
 
-def _checkpoint_in(database: sqlite3.Connection) -> Checkpoint | None:
+def _read_checkpoint(database: sqlite3.Connection) -> Checkpoint | None:
     text = _read_meta(database, "checkpoint")
     if text is None:
         return None

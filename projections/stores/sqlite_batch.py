@@ -127,7 +127,7 @@ class Batch:
     def _change(self, row: _TouchedRow, op: RowOp) -> None:
         match op:
             case Put(_, fields):
-                row.fields = _fields(row) | dict(fields)
+                row.fields = _get_fields(row) | dict(fields)
                 row.alive = True
             case Rank(_, family, index, score):
                 row.fields = row.fields if row.alive else {}
@@ -204,7 +204,7 @@ class Batch:
         self._execute_many("DELETE FROM view_indexes WHERE id = ? AND size = 0", shrunk)
 
 
-def _fields(row: _TouchedRow) -> dict[str, Any]:
+def _get_fields(row: _TouchedRow) -> dict[str, Any]:
     """Return a row's fields as they are by now."""
     if row.fields is None:
         try:

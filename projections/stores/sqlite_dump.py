@@ -44,7 +44,7 @@ class SqliteDump:
         if only is not None:
             for identifier, key, fields in _select_each(self._db, f"{_ROWS} WHERE key = ?", only):
                 places = self._db.execute(f"{_PLACES} WHERE r.id = ?", (identifier,))
-                yield StoredRow(key, fields, _places(places))
+                yield StoredRow(key, fields, _read_places(places))
             return
         # One statement for all places, not one for each row. Both see the same state: a connection keeps its
         # snapshot until all of its statements are finished.
@@ -56,7 +56,7 @@ class SqliteDump:
             while following is not None and following[0] == identifier:
                 mine.append(following)
                 following = next(places, None)
-            yield StoredRow(key, fields, _places(mine))
+            yield StoredRow(key, fields, _read_places(mine))
 
     async def indexes(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredIndex]:
         """Yield indexes with their members."""
@@ -79,7 +79,7 @@ class SqliteDump:
         ]
 
 
-def _places(found: Iterable[tuple[int, str, str | None, int]]) -> dict[str, tuple[str, int]]:
+def _read_places(found: Iterable[tuple[int, str, str | None, int]]) -> dict[str, tuple[str, int]]:
     return {family: (index or "", score) for _, family, index, score in found}
 
 

@@ -349,7 +349,7 @@ def changes(records: Sequence[FactRecord]) -> tuple[dict[str, tuple[str, int, st
             continue
         fact = decode_fact(record, linked=False)
         identifier = own_id(fact.stream)
-        text = _text(fact)
+        text = _extract_text(fact)
         if text is not None:
             texts[identifier] = (fact.tenant, fact.version, text)
         elif isinstance(fact.payload, MemoryDeleted | MemoryErased):
@@ -358,7 +358,7 @@ def changes(records: Sequence[FactRecord]) -> tuple[dict[str, tuple[str, int, st
     return texts, gone
 
 
-def _text(fact: Fact) -> str | None:
+def _extract_text(fact: Fact) -> str | None:
     match fact.payload:
         case MemoryAdded(content=content):
             return content

@@ -95,7 +95,7 @@ class Reindexer:
 
     async def compare(self, new: Index, old: Index | None) -> IndexComparison:
         """Search for the samples in both indexes."""
-        samples = [sample for partition in self._partitions for sample in await self._samples(partition)]
+        samples = [sample for partition in self._partitions for sample in await self._choose_samples(partition)]
         found, found_before, common = 0, 0, 0.0
         for done, sample in enumerate(samples):
             ours = await _search_sample(new, sample)
@@ -119,7 +119,7 @@ class Reindexer:
         rows = await self._store.rows(sample.partition, [keys.memory(sample.scope.tenant, one) for one in alike])
         return any(row is not None and row.get("content") == sample.text for row in rows)
 
-    async def _samples(self, partition: int) -> Sequence[_Sample]:
+    async def _choose_samples(self, partition: int) -> Sequence[_Sample]:
         """Return memories from the whole range that was indexed, whose texts have not changed since."""
         end, drawn = self._filled[partition], set[tuple[str, str, int]]()
         for _ in range(_SAMPLES):

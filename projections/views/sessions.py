@@ -42,7 +42,7 @@ def timers_of_new(key: str, strategies: Sequence[Mapping[str, Any]], created: in
     """Return the places of a new session."""
     ops: list[Op] = []
     for kind in KINDS:
-        seconds = _timers(strategies, kind)
+        seconds = _list_timers(strategies, kind)
         if seconds:
             ops.append(_rank_by_due(key, kind, created + min(seconds) * SECOND))
     return ops
@@ -50,39 +50,42 @@ def timers_of_new(key: str, strategies: Sequence[Mapping[str, Any]], created: in
 
 def timers_of_changed(key: str, strategies: Sequence[Mapping[str, Any]], now: int) -> Sequence[Op]:
     """Return the places of a session whose strategies have been replaced."""
-    return [_rank_by_due(key, kind, now) if _timers(strategies, kind) else Unrank(key, _family(kind)) for kind in KINDS]
+    return [
+        _rank_by_due(key, kind, now) if _list_timers(strategies, kind) else Unrank(key, _name_due_family(kind))
+        for kind in KINDS
+    ]
 
 
 def deadlines(fact: Fact, key: str) -> Sequence[Op]:
     """Return what a fact about a strategy changes."""
     match fact.payload:
         case StrategyExecuted(type=kind):
-            off = Unrank(key, _family(kind))
+            off = Unrank(key, _name_due_family(kind))
             if kind != "extract_memories":
                 return [off]
             its = Rank(key, "extraction", keys.index("extractions", fact.tenant), fact.time)
             everybodys = Rank(key, "extracting", keys.EXTRACTIONS, fact.time)
             return [off, Put(key, {"extraction_due": fact.time}), its, everybodys]
         case StrategyRearmed(type=kind, due=due):
-            return [_rank_by_due(key, kind, from_text(due)) if due else Unrank(key, _family(kind))]
+            return [_rank_by_due(key, kind, from_text(due)) if due else Unrank(key, _name_due_family(kind))]
         case ExtractionCompleted():
             return [Unrank(key, "extraction"), Unrank(key, "extracting")]
         case _:
             return []
 
 
-def _timers(strategies: Sequence[Mapping[str, Any]], kind: str) -> list[int]:
+def _list_timers(strategies: Sequence[Mapping[str, Any]], kind: str) -> list[int]:
     """Return the seconds of a type's timers."""
     triggers = [strategy["trigger"] for strategy in strategies if strategy["type"] == kind]
     return [trigger[name] for trigger in triggers for name in ("ttl", "idle") if trigger.get(name) is not None]
 
 
-def _family(kind: str) -> str:
+def _name_due_family(kind: str) -> str:
     return f"due {kind}"
 
 
 def _rank_by_due(key: str, kind: str, due: int) -> Op:
-    return Rank(key, _family(kind), keys.due(kind), due)
+    return Rank(key, _name_due_family(kind), keys.due(kind), due)
 
 
 def view(fact: Fact) -> Sequence[Op]:
@@ -111,7 +114,7 @@ def view(fact: Fact) -> Sequence[Op]:
         case StrategyExecuted() | StrategyRearmed() | ExtractionCompleted():
             return deadlines(fact, key)
         case EventAppended() | EventUpdated() | EventDeleted():
-            return _event(fact, tenant, identifier)
+            return _view_event(fact, tenant, identifier)
         case _:
             return []
 
@@ -128,7 +131,7 @@ def _drop_erased(fact: Fact, erased: SessionErased, tenant: str, identifier: str
     return [Drop(row) for row in gone]
 
 
-def _event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
+def _view_event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
     sequence = sequence_of(fact.subject)
     key = keys.event(tenant, session, sequence)
     match fact.payload:

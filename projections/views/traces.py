@@ -28,7 +28,7 @@ def view(fact: Fact) -> Sequence[Op]:
         case SessionCreated(space=space, participants=people):
             return _trace(fact, {"space": space}, ("space", space), *(("user", user) for user in dict.fromkeys(people)))
         case SpaceErased(took=took) | SessionErased(took=took) if any(gone.version == 0 for gone in took):
-            return [Drop(_key(fact))]
+            return [Drop(_make_key(fact))]
         case (
             PersonErasing(extent=Extent(request=str() as request) as extent)
             | PersonErased(extent=Extent(request=str() as request) as extent)
@@ -39,10 +39,10 @@ def view(fact: Fact) -> Sequence[Op]:
 
 
 def _trace(fact: Fact, fields: dict[str, object], *indexes: tuple[str, ...]) -> Sequence[Op]:
-    key = _key(fact)
+    key = _make_key(fact)
     ranks = [Rank(key, str(n), keys.traces(fact.tenant, *index), fact.time) for n, index in enumerate(indexes)]
     return [Put(key, {"stream": fact.stream, "created": fact.time, "source": fact.source.packed, **fields}), *ranks]
 
 
-def _key(fact: Fact) -> str:
+def _make_key(fact: Fact) -> str:
     return keys.trace(fact.tenant, kind_of(fact.stream), own_id(fact.stream))

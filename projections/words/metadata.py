@@ -33,11 +33,11 @@ class _Column:
 
     def change(self, texts: Mapping[int, str | None], more: Sequence[str | None]) -> None:
         """Replace the values of some memories, by position, and add those of further ones."""
-        self.places = np.concatenate([self.places, np.fromiter(map(self._place, more), np.int32, len(more))])
+        self.places = np.concatenate([self.places, np.fromiter(map(self._find_place, more), np.int32, len(more))])
         for place, text in texts.items():
-            self.places[place] = self._place(text)
+            self.places[place] = self._find_place(text)
 
-    def _place(self, text: str | None) -> int:
+    def _find_place(self, text: str | None) -> int:
         """Return the position of a memory's value. Its JSON tells it apart, as for Python `True` equals 1."""
         metadata: Mapping[str, Any] = {} if text is None else canonical_json.reread(text)
         value = value_at(metadata, self._key)
@@ -55,11 +55,13 @@ class Metadata:
         self._texts = list(texts)
         self._columns: OrderedDict[str, _Column] = OrderedDict()
         self._known: OrderedDict[str, Meeting] = OrderedDict()
-        self.size = _size(texts)
+        self.size = _measure_size(texts)
 
     def change(self, texts: Mapping[int, str | None], more: Sequence[str | None]) -> None:
         """Replace some texts, by position, and add `more` at the end."""
-        self.size += _size(texts.values()) - _size(self._texts[place] for place in texts) + _size(more)
+        self.size += (
+            _measure_size(texts.values()) - _measure_size(self._texts[place] for place in texts) + _measure_size(more)
+        )
         for place, text in texts.items():
             self._texts[place] = text
         self._texts.extend(more)
@@ -84,11 +86,11 @@ class Metadata:
             if isinstance(test, AnyOf):
                 found &= np.logical_or.reduce([self._evaluate(option) for option in test.options])
             else:
-                column = self._column(test.key)
+                column = self._get_column(test.key)
                 found &= np.array([test.is_met_by(value) for value in column.values], bool)[column.places]
         return found
 
-    def _column(self, key: str) -> _Column:
+    def _get_column(self, key: str) -> _Column:
         if key not in self._columns:
             self._columns[key] = _Column(key)
             self._columns[key].change({}, self._texts)
@@ -98,5 +100,5 @@ class Metadata:
         return self._columns[key]
 
 
-def _size(texts: Iterable[str | None]) -> int:
+def _measure_size(texts: Iterable[str | None]) -> int:
     return sum(len(text) for text in texts if text is not None)

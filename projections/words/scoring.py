@@ -183,7 +183,9 @@ class TermIndex:
         asked, first = np.unique(codes >> TEXT_BITS, return_index=True)
         found = [part.locate_terms(asked) for part in self._parts]
         having = sum((many for _, many in found), np.zeros(len(asked), np.int64))
-        rarity = self._idf(having) ** WEIGHTS.rarity_power * np.where(codes[first] & _PLACE, WEIGHTS.stop_word, 1)
+        rarity = self._compute_idf(having) ** WEIGHTS.rarity_power * np.where(
+            codes[first] & _PLACE, WEIGHTS.stop_word, 1
+        )
         rarity = np.rint(rarity / (rarity.sum() or 1.0) * _OF_RARITY) / _OF_RARITY
         scores = [part.scores(at, many, rarity) for part, (at, many) in zip(self._parts, found, strict=True)]
         whole: Scores = np.concatenate([np.zeros(0), *scores])
@@ -195,9 +197,9 @@ class TermIndex:
         having = sum((part.locate_terms(codes >> TEXT_BITS)[1] for part in self._parts), np.zeros(len(codes), np.int64))
         fewest = np.full(len(words), self._many)
         np.minimum.at(fewest, codes & _PLACE, having)
-        return self._idf(fewest)
+        return self._compute_idf(fewest)
 
-    def _idf(self, having: NDArray[Any]) -> Scores:
+    def _compute_idf(self, having: NDArray[Any]) -> Scores:
         return np.log1p((self._many - having + 0.5) / (having + 0.5))
 
 

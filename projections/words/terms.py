@@ -66,7 +66,7 @@ def terms(texts: Sequence[str], *, asked: bool = False) -> Codes:
     joined = "\0".join(["", *plains, ""])
     characters = np.frombuffer(joined.encode("utf-32-le"), np.uint32)
     places = np.repeat(np.arange(len(plains) + 1, dtype=np.uint64), [1, *(len(text) + 1 for text in plains)])
-    kinds = _kinds()[np.minimum(characters, _PLANE)]
+    kinds = _classify_characters()[np.minimum(characters, _PLANE)]
     many = characters.astype(np.uint64)
     words, symbols = kinds == _WORD, np.flatnonzero(kinds == _SYMBOL)
     found = [
@@ -92,7 +92,7 @@ def normalize_text(text: str) -> str:
 
 
 @cache
-def _kinds() -> NDArray[np.uint8]:
+def _classify_characters() -> NDArray[np.uint8]:
     """Return the kind of each character. Those beyond the first plane (rare Chinese, emoji) are symbols."""
     kinds = np.zeros(_PLANE + 1, np.uint8)
     for code in range(_PLANE):

@@ -68,7 +68,7 @@ class _ExitWatchdog:
     def __init__(self, loop: asyncio.AbstractEventLoop, seconds: float) -> None:
         self._loop = loop
         self._seconds = seconds
-        self._timer = threading.Timer(seconds, self._end)
+        self._timer = threading.Timer(seconds, self._end_process)
         self._timer.daemon = True  # the timer must not keep the process alive
 
     def begin(self) -> None:
@@ -76,7 +76,7 @@ class _ExitWatchdog:
         if self._timer.ident is None:
             self._timer.start()
 
-    def _end(self) -> None:
+    def _end_process(self) -> None:
         for task in asyncio.all_tasks(self._loop):
             _log.critical("this task does not end: %r", task)
         _log.critical("the process did not stop within %g s and is ended now", self._seconds)

@@ -59,7 +59,7 @@ class KafkaLog:
         """Connect, and check that the `needed` topics exist and lose nothing. Raises Unavailable."""
         await inspect(self._cluster, needed)
         try:
-            await self._consumer()
+            await self._get_consumer()
         except KafkaError as error:
             message = f"cannot read from Kafka at {self._cluster.servers}: {error!r}"
             raise Unavailable(message) from error
@@ -93,7 +93,7 @@ class KafkaLog:
         topic = self._cluster.topic(COMMANDS)
         producer: AIOKafkaProducer | None = None
         try:
-            producer = await self._producer()
+            producer = await self._get_producer()
             sent = [
                 await producer.send(
                     topic, c.value, key=c.key.encode(), partition=partition, headers=headers_of(c.headers)
@@ -125,10 +125,10 @@ class KafkaLog:
         """
         at = TopicPartition(self._cluster.topic(topic), partition)
         try:
-            consumer = await self._consumer()
+            consumer = await self._get_consumer()
             first, following = await asyncio.gather(consumer.beginning_offsets([at]), consumer.end_offsets([at]))
         except KafkaError as error:
-            raise _no_answer_error(at, error) from error
+            raise _make_no_answer_error(at, error) from error
         self._ends[topic, partition] = following[at]
         return first[at], following[at]
 
@@ -149,9 +149,9 @@ class KafkaLog:
         deadline = time.monotonic() + _MARKERS
         while True:
             try:
-                end = int((await (await self._consumer()).end_offsets([at]))[at])
+                end = int((await (await self._get_consumer()).end_offsets([at]))[at])
             except KafkaError as error:
-                raise _no_answer_error(at, error) from error
+                raise _make_no_answer_error(at, error) from error
             known = self._ends.get((FACTS, partition), 0) if partition in self._writers else 0
             if end >= known:
                 self._ends[FACTS, partition] = end
@@ -200,14 +200,14 @@ class KafkaLog:
             reader = self._readers[topic, partition] = Reader(self._cluster, topic, partition)
         return await reader.read(start, limit, self._ends.get((topic, partition), 0))
 
-    async def _consumer(self) -> AIOKafkaConsumer:
+    async def _get_consumer(self) -> AIOKafkaConsumer:
         """Return the shared client that asks for offsets; connect it if necessary."""
         async with self._opening:
             if self._asking is None:
                 self._asking = await self._cluster.start_client(self._cluster.consumer())
             return self._asking
 
-    async def _producer(self) -> AIOKafkaProducer:
+    async def _get_producer(self) -> AIOKafkaProducer:
         """Return the shared client that appends commands; connect it if necessary."""
         async with self._opening:
             if self._appending is None:
@@ -224,7 +224,7 @@ class KafkaLog:
             await let_go(producer.stop)
 
 
-def _no_answer_error(at: TopicPartition, error: KafkaError) -> Unavailable:
+def _make_no_answer_error(at: TopicPartition, error: KafkaError) -> Unavailable:
     return Unavailable(
         f"{at.topic} partition {at.partition} cannot be asked for its offsets: {error!r};"
         " mnemolog topics check tells whether it exists"

@@ -75,7 +75,7 @@ class Cluster:
         """
         found = _found[self.servers].brokers() if self.servers in _found else ()
         named = self.servers.split(",")
-        return list(dict.fromkeys([*named, *(f"{_host(broker.host)}:{broker.port}" for broker in found)]))
+        return list(dict.fromkeys([*named, *(f"{_format_host(broker.host)}:{broker.port}" for broker in found)]))
 
     def transactional_id(self, partition: int) -> str:
         """Return the transactional id of a partition's sequencer. Only the newest process that uses it can write."""
@@ -145,7 +145,7 @@ def _get_inner_client(client: AIOKafkaConsumer | AIOKafkaProducer | AIOKafkaAdmi
     return client.client if isinstance(client, AIOKafkaProducer) else client._client  # noqa: SLF001 -- no other way
 
 
-def _host(name: str) -> str:
+def _format_host(name: str) -> str:
     return f"[{name}]" if ":" in name else name
 
 

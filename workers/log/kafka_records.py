@@ -54,14 +54,14 @@ def headers_of(headers: Mapping[str, str]) -> list[tuple[str, bytes]]:
     return [(name, text.encode()) for name, text in headers.items()]
 
 
-def _texts(headers: Iterable[tuple[str, bytes | None]], errors: str) -> dict[str, str]:
+def _decode_headers(headers: Iterable[tuple[str, bytes | None]], errors: str) -> dict[str, str]:
     return {name: (raw or b"").decode("utf-8", errors) for name, raw in headers}
 
 
 def command_of(record: FetchedRecord) -> CommandRecord:
     """Convert a record of the command topic, whoever wrote it. Its time is the broker's (LogAppendTime)."""
     key = (record.key or b"").decode("utf-8", "replace")
-    headers = _texts(record.headers, "replace")
+    headers = _decode_headers(record.headers, "replace")
     return CommandRecord(key, headers, record.value, record.offset, record.timestamp * _MICROSECONDS)
 
 
@@ -69,7 +69,7 @@ def fact_of(record: FetchedRecord) -> FactRecord:
     """Convert a record of the fact topic. Raises Corrupt if it is not valid UTF-8: no sequencer has written it."""
     try:
         key = (record.key or b"").decode()
-        return FactRecord(key, _texts(record.headers, "strict"), record.value, record.offset)
+        return FactRecord(key, _decode_headers(record.headers, "strict"), record.value, record.offset)
     except UnicodeDecodeError as error:
         message = f"the record at offset {record.offset} of the fact topic was not written by a sequencer: {error}"
         raise Corrupt(message) from error

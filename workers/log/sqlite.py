@@ -154,7 +154,7 @@ class SqliteLog:
         fields = '"offset" - 1, id, key, headers, value, time'
         sql = f'SELECT {fields} FROM commands WHERE "offset" > ? ORDER BY "offset" LIMIT ?'  # noqa: S608 -- ours
         with closing(self._quick.execute(sql, (start, limit))) as rows:
-            return page_of(map(_command, rows), limit)
+            return page_of(map(_make_command_record, rows), limit)
 
     async def bounds(self, partition: int) -> tuple[int, int]:
         """Return the offset of the first command still kept, and the offset that the next command will get."""
@@ -171,18 +171,18 @@ class SqliteLog:
             return page_of(tail, limit)
         sql = 'SELECT "offset" - 1, key, headers, value FROM facts WHERE "offset" > ? ORDER BY "offset" LIMIT ?'
         with closing(self._quick.execute(sql, (start, limit))) as rows:
-            return page_of(map(_fact, rows), limit)
+            return page_of(map(_make_fact_record, rows), limit)
 
     async def stream(self, name: str) -> Sequence[FactRecord]:
         """Return the records of a stream, given its full name or the id at its end."""
         where = "stream = ?1" if "/" in name else "substr(stream, -length(?1) - 1) = '/' || ?1"
         sql = f'SELECT "offset" - 1, key, headers, value FROM facts WHERE {where} ORDER BY "offset"'  # noqa: S608 -- ours
-        return [_fact(row) for row in self._quick.execute(sql, (name,))]
+        return [_make_fact_record(row) for row in self._quick.execute(sql, (name,))]
 
     async def list_owner_erasures(self, tenant: str) -> Sequence[FactRecord]:
         """Return the records about erasures of owners in a tenant."""
         sql = 'SELECT "offset" - 1, key, headers, value FROM facts WHERE stream > ? AND stream < ? ORDER BY "offset"'
-        return [_fact(row) for row in self._quick.execute(sql, (f"{tenant}/owner/", f"{tenant}/owner0"))]
+        return [_make_fact_record(row) for row in self._quick.execute(sql, (f"{tenant}/owner/", f"{tenant}/owner0"))]
 
     async def end(self, partition: int) -> int:
         """Return the offset after the last fact record."""
@@ -359,7 +359,7 @@ def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> 
         database.execute(sqlite_scrub.ERASED)
     if transaction.control:
         database.execute("DELETE FROM facts WHERE key = ?", (CONTROL_KEY,))
-        control = _control(transaction)
+        control = _make_control_record(transaction)
         database.execute(insert, (CONTROL_KEY, None, pack_headers(control.headers, CONTROL_KEY), control.value))
     outcomes = "INSERT INTO outcomes (command, value, time) VALUES (?, ?, ?)"
     execute_many(outcomes, [(o.key, pack_outcome(o.value), now) for o in transaction.outcomes])
@@ -371,7 +371,7 @@ def _list_written_facts(transaction: Transaction, end: int) -> Sequence[FactReco
     """Return the fact records that a transaction left in the file before offset `end`, as `_write` ordered them."""
     records = [*transaction.facts, *(FactRecord(key, {}, None) for key in transaction.tombstones)]
     if transaction.control:
-        records.append(_control(transaction))
+        records.append(_make_control_record(transaction))
     taken = set(transaction.tombstones)
     begin = end - len(records)
     # A fact erased by the same transaction was deleted again; its null record stays.
@@ -382,7 +382,7 @@ def _list_written_facts(transaction: Transaction, end: int) -> Sequence[FactReco
     ]
 
 
-def _control(transaction: Transaction) -> FactRecord:
+def _make_control_record(transaction: Transaction) -> FactRecord:
     return FactRecord(CONTROL_KEY, {"position": str(transaction.position), "command": transaction.last}, b"{}")
 
 
@@ -392,11 +392,11 @@ def next_offset(database: sqlite3.Connection, table: str) -> int:
     return int(row[0]) if row else 0
 
 
-def _command(row: tuple[int, str, str, bytes | str, bytes | None, int]) -> CommandRecord:
+def _make_command_record(row: tuple[int, str, str, bytes | str, bytes | None, int]) -> CommandRecord:
     at, identifier, key, headers, value, time = row
     return CommandRecord(key, unpack_headers(headers, identifier), value, at, time)
 
 
-def _fact(row: tuple[int, str, bytes | str, bytes | None]) -> FactRecord:
+def _make_fact_record(row: tuple[int, str, bytes | str, bytes | None]) -> FactRecord:
     at, key, headers, value = row
     return FactRecord(key, unpack_headers(headers, key), value, at)

@@ -56,7 +56,7 @@ def cut_off(path: Path, database: sqlite3.Connection, locking: sqlite3.Connectio
     does not get it soon.
     """
     log = path.with_name(f"{path.name}-wal")
-    before = _salt(log)
+    before = _read_salt(log)
     if not before:
         return True
     if not fold(database, locking):
@@ -66,10 +66,10 @@ def cut_off(path: Path, database: sqlite3.Connection, locking: sqlite3.Connectio
         database.execute(commit)
     finally:
         database.execute("PRAGMA journal_size_limit=-1")
-    return _salt(log) != before
+    return _read_salt(log) != before
 
 
-def _salt(log: Path) -> bytes:
+def _read_salt(log: Path) -> bytes:
     """Return the salts of a write-ahead log, which change when it restarts; nothing if it is empty.
 
     Reading the file is safe: SQLite has no locks on it.

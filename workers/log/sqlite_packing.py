@@ -40,7 +40,7 @@ def unpack_headers(stored: bytes | str, name: str) -> dict[str, str]:
         text = stored if isinstance(stored, str) else _unpack(stored, _HEADERS + name.encode()).decode()
         return canonical_json.headers(text)
     except ValueError:
-        raise _corruption_error() from None
+        raise _make_corruption_error() from None
 
 
 def pack_outcome(value: bytes) -> bytes:
@@ -64,8 +64,8 @@ def _unpack(stored: bytes, dictionary: bytes) -> bytes:
     try:
         return zlib.decompressobj(_WINDOW, dictionary).decompress(stored[1:])
     except zlib.error:
-        raise _corruption_error() from None
+        raise _make_corruption_error() from None
 
 
-def _corruption_error() -> Corrupt:
+def _make_corruption_error() -> Corrupt:
     return Corrupt("a record in the log is damaged; restore the data folder from a backup")

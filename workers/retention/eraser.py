@@ -34,15 +34,15 @@ def proposals(
     """
     waiting = sorted(state.erasing)[:_AT_ONCE]
     limit = max(1, facts // max(1, len(waiting)))
-    return [encode(_proposal(state, name, limit, entropy(32))) for name in waiting]
+    return [encode(_make_proposal(state, name, limit, entropy(32))) for name in waiting]
 
 
-def _proposal(state: State, name: str, limit: int, secret: bytes) -> Envelope:
+def _make_proposal(state: State, name: str, limit: int, secret: bytes) -> Envelope:
     identifier = own_id(name)
     lowest = state.list_facts(name, None, 1)
-    owned = state.list_owned(_owner(state, name), 1)
+    owned = state.list_owned(_get_owner_mark(state, name), 1)
     first = (lowest[0].version if lowest else -1, owned[0].ordinal if owned else -1)
-    command = EraseRange(target=EraseTarget(kind=_kind(name), id=identifier, limit=limit))
+    command = EraseRange(target=EraseTarget(kind=_classify_stream(name), id=identifier, limit=limit))
     return Envelope(
         proposal_id("erase-range", name, *(str(number) for number in first)),
         tenant_of(name),
@@ -53,7 +53,7 @@ def _proposal(state: State, name: str, limit: int, secret: bytes) -> Envelope:
     )
 
 
-def _kind(name: str) -> Literal["memory", "session", "contents", "owner"]:
+def _classify_stream(name: str) -> Literal["memory", "session", "contents", "owner"]:
     match kind_of(name):
         case "session" | "owner" as kind:
             return kind
@@ -63,7 +63,7 @@ def _kind(name: str) -> Literal["memory", "session", "contents", "owner"]:
             return "memory"
 
 
-def _owner(state: State, name: str) -> bytes:
+def _get_owner_mark(state: State, name: str) -> bytes:
     """Return the mark under which the things of a space or owner are listed, b"" for other streams."""
     found = state.stream(name)
     if found and isinstance(found.body, SpaceState):

@@ -159,7 +159,7 @@ class Retention:
             if policy is None or cutoff is None:
                 return _Page([], lambda _: None)
             found = await self._due.records(partition, tenant, category, cutoff, skip, limit)
-            return _Page(found, partial(self._expiry, policy, category, cutoff, as_of))
+            return _Page(found, partial(self._propose_expiry, policy, category, cutoff, as_of))
 
         await self._propose_pages(page, lambda _: (tenant, category), report)
 
@@ -173,13 +173,13 @@ class Retention:
             report.done[tenant, USAGE] = removed
             self._reported(tenant, USAGE, removed)
 
-    def _expiry(
+    def _propose_expiry(
         self, policy: Policy, category: Category, cutoff: int, as_of: int, record: DueRecord
     ) -> Envelope | None:
         if not record.id:
             return None
         target = RecordTarget(kind=_KINDS[category], id=record.id, cutoff=cutoff, policy=policy.version)
-        return self._envelope(policy.tenant, record.id, ExpireRecord(target=target), "expire", record.id, as_of)
+        return self._make_envelope(policy.tenant, record.id, ExpireRecord(target=target), "expire", record.id, as_of)
 
     async def _run_timers(
         self,
@@ -191,7 +191,7 @@ class Retention:
     ) -> None:
         def propose(timer: DueTimer) -> Envelope:
             command = make_command(timer.id, until)
-            return self._envelope(timer.tenant, timer.id, command, f"execute {kind}", timer.id, until)
+            return self._make_envelope(timer.tenant, timer.id, command, f"execute {kind}", timer.id, until)
 
         async def page(skip: int, limit: int) -> _Page[DueTimer]:
             return _Page(await self._due.timers(partition, kind, until, skip, limit), propose)
@@ -201,11 +201,11 @@ class Retention:
     async def _erase_hidden(self, partition: int, cutoff: int, report: RetentionReport) -> None:
         async def page(skip: int, limit: int) -> _Page[HiddenRecord]:
             found = await self._due.list_hidden(partition, cutoff, skip, limit)
-            return _Page(found, lambda hidden: self._erasure(hidden, cutoff))
+            return _Page(found, lambda hidden: self._propose_erasure(hidden, cutoff))
 
         await self._propose_pages(page, lambda hidden: (hidden.tenant, f"erased {hidden.kind}"), report)
 
-    def _erasure(self, hidden: HiddenRecord, cutoff: int) -> Envelope | None:
+    def _propose_erasure(self, hidden: HiddenRecord, cutoff: int) -> Envelope | None:
         match hidden.kind:
             case "session":
                 target = EraseTarget(kind="session", id=hidden.id, cutoff=cutoff, limit=_RANGE)
@@ -217,7 +217,7 @@ class Retention:
             case _:
                 return None  # the eraser handles memories and owners as soon as they are hidden
         what = f"{hidden.kind} {hidden.id} {hidden.entry}"
-        return self._envelope(hidden.tenant, hidden.id, EraseRange(target=target), "erase", what, cutoff)
+        return self._make_envelope(hidden.tenant, hidden.id, EraseRange(target=target), "erase", what, cutoff)
 
     async def _propose_pages(
         self,
@@ -280,7 +280,9 @@ class Retention:
         for tenant, category in sorted({whose(thing) for thing in flight.things}):
             self._reported(tenant, category, sum(whose(thing) == (tenant, category) for thing in flight.things))
 
-    def _envelope(self, tenant: str, identifier: str, command: Command, what: str, record: str, as_of: int) -> Envelope:
+    def _make_envelope(
+        self, tenant: str, identifier: str, command: Command, what: str, record: str, as_of: int
+    ) -> Envelope:
         name = proposal_id(what, tenant, record, str(as_of))
         return Envelope(name, tenant, ACTOR, slot_in(identifier), self._entropy(32), command)
 

@@ -101,7 +101,7 @@ class Sequencer:
                 batch.facts.append(fact_record)
             landed = tuple(Landed(f.stream, f.version, f.subject, f.time) for f, _ in result)
             result, seen = Accepted(landed), state.position
-        elif isinstance(result, Accepted) and self._erased_since(record):
+        elif isinstance(result, Accepted) and self._was_erased_since(record):
             batch.forget.append(state.last_command)
         elif isinstance(result, Rejected):
             # Producers that leave the partition to their client do not know where to look for an outcome.
@@ -119,7 +119,7 @@ class Sequencer:
         """Decide one record. Return None if it names no command id, so that no outcome can be addressed."""
         told = bool(record.headers.get("ce_id"))
         try:
-            return self._decision(read, record.time, source)
+            return self._decide_command(read, record.time, source)
         except Malformed as error:
             batch.dead_letters.append(_make_dead_letter(self._partition, source, str(error)))
             return Rejected(Reason.MALFORMED, str(error)) if told else None
@@ -136,7 +136,7 @@ class Sequencer:
                 else None
             )
 
-    def _decision(
+    def _decide_command(
         self, read: Envelope | Exception, at: int, source: Position
     ) -> list[tuple[Fact, FactRecord]] | Accepted | Rejected:
         if isinstance(read, Exception):
@@ -146,7 +146,7 @@ class Sequencer:
             return Rejected(Reason.MISROUTED, detail)
         return decide(self.state, read, at, source, self._rules)
 
-    def _erased_since(self, record: CommandRecord) -> bool:
+    def _was_erased_since(self, record: CommandRecord) -> bool:
         """Return whether facts of a repeated command have been erased. Then the repetition must be removed, too."""
         acceptance = self.state.acceptance(int(record.key), self.state.last_command)
         return acceptance is not None and not all(fact.of for fact in acceptance.facts)
@@ -207,11 +207,11 @@ def _prefetch_state(state: State, records: Sequence[CommandRecord], envelopes: I
     2. The memories of which the commands erase facts, with these facts and the acceptances that they came from. A
        memory has few facts. Sessions and spaces have many, but their facts are read in ranges anyway.
     """
-    erased = {name: envelope.slot for envelope in envelopes for name in _erased_memories(state, envelope)}
+    erased = {name: envelope.slot for envelope in envelopes for name in _list_erased_memories(state, envelope)}
     state.expect(identify_commands(records), erased)
 
 
-def _erased_memories(state: State, envelope: Envelope) -> Iterator[str]:
+def _list_erased_memories(state: State, envelope: Envelope) -> Iterator[str]:
     match envelope.command:
         case DeleteMemory(target=target):
             yield stream(envelope.tenant, "memory", target.memory)

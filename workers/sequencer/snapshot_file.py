@@ -61,7 +61,7 @@ class SnapshotFolder:
 def open_snapshot(file: Path) -> sqlite3.Connection:
     """Open or create the snapshot file of a partition. A damaged one is deleted. Raises Unavailable."""
     with translate_errors(f"the snapshot {file}"):
-        damage = _damage(file)
+        damage = _find_damage(file)
         if damage:
             _log.warning("the snapshot %s is deleted, and all facts are replayed: %s", file, damage)
             _remove(file)
@@ -73,7 +73,7 @@ def _remove(file: Path) -> None:
         file.with_name(file.name + suffix).unlink(missing_ok=True)
 
 
-def _damage(file: Path) -> str:
+def _find_damage(file: Path) -> str:
     """Return what is wrong with a file, "" if it is intact or does not exist."""
     try:
         database = connect(file, durable=False)

@@ -127,14 +127,14 @@ class SqliteSnapshot:
         self._pruned: dict[int, int] = {}
         with _telling():
             self._db.executescript(_SCHEMA)
-        if self._meta("fingerprint") != self._made_by():
+        if self._read_meta("fingerprint") != self._encode_provenance():
             self.clear()
 
     def start(self) -> tuple[bytes, int, Position, str]:
         """Return how far the last save had come; see `Snapshot.start`."""
-        stand = self._meta("stand")
+        stand = self._read_meta("stand")
         offset, position, last = msgpack.unpackb(stand) if stand else (0, str(START), "")
-        return self._meta("key") or b"", offset, Position.parse(position), last
+        return self._read_meta("key") or b"", offset, Position.parse(position), last
 
     def save(self, changed: Delta, offset: int, position: Position, last: str) -> bool:
         """Save the changes, and how far the fold has come, in one transaction. Return False if that must wait."""
@@ -158,9 +158,9 @@ class SqliteSnapshot:
             for statement in _SCHEMA.split(";"):
                 self._db.execute(statement)
             self._put_meta("key", secrets.token_bytes(32))
-            self._put_meta("fingerprint", self._made_by())
+            self._put_meta("fingerprint", self._encode_provenance())
 
-    def _made_by(self) -> bytes:
+    def _encode_provenance(self) -> bytes:
         """Return what a trusted snapshot was made by: this format and these rules, which set the window."""
         return fingerprint() + bytes.fromhex(self._rules.hash)
 
@@ -171,7 +171,7 @@ class SqliteSnapshot:
             "INSERT INTO state_streams (name, row) VALUES (?, ?) ON CONFLICT (name) DO UPDATE SET row = excluded.row",
             ((name, _pack_stream(row)) for name, row in changed.streams.items()),
         )
-        numbers = self._numbers({name for name, _ in (*changed.tokens, *changed.written)})
+        numbers = self._read_stream_numbers({name for name, _ in (*changed.tokens, *changed.written)})
         keys = (((mark,), None if value is None else (value,)) for mark, value in changed.keys.items())
         _replace(self._db, "state_keys VALUES (?, ?)", "state_keys WHERE mark = ?", keys)
         groups = (((message,), None if stream is None else (stream,)) for message, stream in changed.groups.items())
@@ -211,12 +211,12 @@ class SqliteSnapshot:
         for slot, newest in dict(sorted((at[0], row.ordinal) for at, row in changed.acceptances.items())).items():
             self._prune(slot, newest)
 
-    def _numbers(self, names: Iterable[str]) -> dict[str, int | None]:
+    def _read_stream_numbers(self, names: Iterable[str]) -> dict[str, int | None]:
         """Return the number that represents each stream's name in other tables, None for unknown streams."""
         numbers: dict[str, int | None] = dict.fromkeys(names)
         for some in _split_padded(list(numbers)):
-            sql = f"SELECT name, id FROM state_streams WHERE name IN ({_marks(some)})"  # noqa: S608 -- question marks
-            numbers.update(self._rows(sql, *some))
+            sql = f"SELECT name, id FROM state_streams WHERE name IN ({_make_placeholders(some)})"  # noqa: S608 -- question marks
+            numbers.update(self._query_rows(sql, *some))
         return numbers
 
     def _prune(self, slot: int, newest: int) -> None:
@@ -235,12 +235,12 @@ class SqliteSnapshot:
 
     def slots(self) -> dict[int, Slot]:
         """Return the counters of every slot."""
-        rows = self._rows("SELECT slot, ordinal, last FROM state_slots")
+        rows = self._query_rows("SELECT slot, ordinal, last FROM state_slots")
         return {slot: Slot(ordinal, last) for slot, ordinal, last in rows}
 
     def list_erasing(self) -> set[str]:
         """Return the streams that wait for the eraser."""
-        return {name for (name,) in self._rows("SELECT stream FROM state_erasing")}
+        return {name for (name,) in self._query_rows("SELECT stream FROM state_erasing")}
 
     def stream(self, name: str) -> Stream | None:
         """Return a stream's state, or None."""
@@ -261,22 +261,22 @@ class SqliteSnapshot:
     def token(self, stream: str, sequence: int) -> EventToken | None:
         """Return the time and token count of an event, or None."""
         sql = f"SELECT at, tokens, live FROM state_tokens WHERE stream = {_STREAM} AND sequence = ?"  # noqa: S608
-        rows = self._rows(sql, stream, sequence)
+        rows = self._query_rows(sql, stream, sequence)
         return EventToken(rows[0][0], rows[0][1], live=bool(rows[0][2])) if rows else None
 
     def acceptance(self, slot: int, command: str) -> Acceptance | None:
         """Return the acceptance of a command, or None."""
         sql = "SELECT ordinal, row FROM state_window WHERE slot = ? AND command = ?"
-        rows = self._rows(sql, slot, command)
-        return _acceptance(*rows[0]) if rows else None
+        rows = self._query_rows(sql, slot, command)
+        return _make_acceptance(*rows[0]) if rows else None
 
     def acceptances(self, commands: Sequence[tuple[int, str]]) -> dict[tuple[int, str], Acceptance]:
         """Return the existing acceptances of these commands, each given with its slot."""
         found: dict[tuple[int, str], Acceptance] = {}
         for some in _split_padded(commands):
             values = (value for at in some for value in at)
-            for slot, command, ordinal, row in self._rows(_ACCEPTED % ",".join(["(?,?)"] * len(some)), *values):
-                found[slot, command] = _acceptance(ordinal, row)
+            for slot, command, ordinal, row in self._query_rows(_ACCEPTED % ",".join(["(?,?)"] * len(some)), *values):
+                found[slot, command] = _make_acceptance(ordinal, row)
         return found
 
     def load_streams(self, names: Sequence[str]) -> dict[str, LoadedStream]:
@@ -287,7 +287,7 @@ class SqliteSnapshot:
         found: dict[str, LoadedStream] = {}
         for some in _split_padded(names):
             written: dict[str, list[Written]] = {}
-            rows = self._rows(_LOADED % _marks(some), *some, _ROWS)
+            rows = self._query_rows(_LOADED % _make_placeholders(some), *some, _ROWS)
             for name, raw, version, *fact in rows:
                 if name not in written:
                     written[name] = []
@@ -301,21 +301,21 @@ class SqliteSnapshot:
     def newest(self, slot: int, size: int) -> Sequence[tuple[int, str]]:
         """Return (ordinal, command id) of the newest acceptances of a slot, newest first."""
         sql = "SELECT ordinal, command FROM state_window WHERE slot = ? ORDER BY ordinal DESC LIMIT ?"
-        return self._rows(sql, slot, size)
+        return self._query_rows(sql, slot, size)
 
     def list_facts(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:
         """Return the first facts of a stream after version `above` that are not erased."""
         where = f"{_WRITTEN} WHERE stream = {_STREAM} AND version > ?"
         if subject is None:
-            rows = self._rows(f"{where} ORDER BY version LIMIT ?", stream, above, limit)
+            rows = self._query_rows(f"{where} ORDER BY version LIMIT ?", stream, above, limit)
         else:
-            rows = self._rows(f"{where} AND subject = ? ORDER BY version LIMIT ?", stream, above, subject, limit)
+            rows = self._query_rows(f"{where} AND subject = ? ORDER BY version LIMIT ?", stream, above, subject, limit)
         return [Written(*row) for row in rows]
 
     def written_versions(self, stream: str, versions: Sequence[int]) -> Sequence[Written]:
         """Return the facts of a stream that have these versions and are not erased."""
         sql = f"{_WRITTEN} WHERE stream = {_STREAM} AND version = ?"
-        return [Written(*row) for version in versions for row in self._rows(sql, stream, version)]
+        return [Written(*row) for version in versions for row in self._query_rows(sql, stream, version)]
 
     def list_owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:
         """Return the first things of an owner after ordinal `above`."""
@@ -323,11 +323,11 @@ class SqliteSnapshot:
             "SELECT ordinal, coalesce(name, stream), subject FROM state_owned LEFT JOIN state_streams ON id = stream"
             " WHERE owner = ? AND ordinal > ? ORDER BY ordinal LIMIT ?"
         )
-        return [Owned(*row) for row in self._rows(sql, owner, above, limit)]
+        return [Owned(*row) for row in self._query_rows(sql, owner, above, limit)]
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
-    def _rows(self, sql: str, *arguments: object) -> list[Any]:
+    def _query_rows(self, sql: str, *arguments: object) -> list[Any]:
         try:
             return self._db.execute(sql, arguments).fetchall()
         except sqlite3.OperationalError as error:
@@ -338,10 +338,10 @@ class SqliteSnapshot:
             raise Corrupt(message) from error
 
     def _select_value(self, sql: str, argument: object) -> Any:
-        rows = self._rows(sql, argument)
+        rows = self._query_rows(sql, argument)
         return rows[0][0] if rows else None
 
-    def _meta(self, name: str) -> bytes | None:
+    def _read_meta(self, name: str) -> bytes | None:
         value: bytes | None = self._select_value("SELECT value FROM state_meta WHERE name = ?", name)
         return value
 
@@ -376,11 +376,11 @@ def _split_padded(asked: Sequence[_Asked]) -> Iterator[Sequence[_Asked]]:
         yield some + some[:1] * (size - len(some))
 
 
-def _marks(some: Sequence[object]) -> str:
+def _make_placeholders(some: Sequence[object]) -> str:
     return ",".join("?" * len(some))
 
 
-def _acceptance(ordinal: int, row: bytes) -> Acceptance:
+def _make_acceptance(ordinal: int, row: bytes) -> Acceptance:
     time, facts = msgpack.unpackb(row)
     return Acceptance(ordinal, time, tuple(Answered(*fact) for fact in facts))
 

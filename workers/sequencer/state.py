@@ -195,12 +195,12 @@ class State:
         """
         floor, counted = self._floors.get((slot, size), (0, -1))
         if ordinal >= floor and (counted < 0 or self._accepted.get(slot, -1) > counted):
-            newest = self._newest(slot, size)
+            newest = self._list_newest_ordinals(slot, size)
             floor = newest[-1] if len(newest) == size else 0
             self._floors[slot, size] = floor, max(newest, default=-1)
         return ordinal < floor
 
-    def _newest(self, slot: int, size: int) -> list[int]:
+    def _list_newest_ordinals(self, slot: int, size: int) -> list[int]:
         """Return the ordinals of the newest acceptances of a slot, newest first."""
         fresh = {command: a.ordinal for (where, command), a in self._new.acceptances.items() if where == slot}
         saved = self._snapshot.newest(slot, size + len(fresh))

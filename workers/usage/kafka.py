@@ -45,7 +45,7 @@ class KafkaUsage:
 
     async def write(self, records: Sequence[UsageRecord]) -> None:
         """Store records; of those with the same key, the newest stays. Raises Unavailable."""
-        await self._send([(self._partition(r.key), r.key.encode(), encode_usage(r)) for r in records])
+        await self._send([(self._find_partition(r.key), r.key.encode(), encode_usage(r)) for r in records])
 
     async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first. Raises Unavailable."""
@@ -71,13 +71,13 @@ class KafkaUsage:
     async def remove(self, *selections: UsageFilter) -> int:
         """Write a null record for each matching record; return their number. Raises Unavailable."""
         gone = await self._find_records(selections)
-        await self._send([(self._partition(record.key), record.key.encode(), None) for record in gone])
+        await self._send([(self._find_partition(record.key), record.key.encode(), None) for record in gone])
         return len(gone)
 
     async def write_uses(self, uses: Sequence[LastUse]) -> None:
         """Store when credentials were last used. Raises Unavailable."""
         await self._send(
-            [(self._partition_of_use(use), _key(use), canonical_json.dumps(use._asdict())) for use in uses]
+            [(self._find_use_partition(use), _make_key(use), canonical_json.dumps(use._asdict())) for use in uses]
         )
 
     async def uses(self) -> Sequence[LastUse]:
@@ -108,10 +108,10 @@ class KafkaUsage:
                 await self._read(partition, partial(_take_record, here, found))
         return list(found.values())
 
-    def _partition(self, key: str) -> int:
+    def _find_partition(self, key: str) -> int:
         return partition_of(slot_in(key), self._cluster.partitions)
 
-    def _partition_of_use(self, use: LastUse) -> int:
+    def _find_use_partition(self, use: LastUse) -> int:
         return partition_of(slot_of(use.tenant), self._cluster.partitions)
 
     async def _send(self, records: Sequence[tuple[int, bytes, bytes | None]]) -> None:
@@ -181,7 +181,7 @@ def _take_record(selections: Sequence[UsageFilter], found: dict[bytes, UsageReco
         found[key] = record
 
 
-def _key(use: LastUse) -> bytes:
+def _make_key(use: LastUse) -> bytes:
     return _USE + f"{use.tenant}/{use.actor}".encode()
 
 

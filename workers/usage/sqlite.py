@@ -53,7 +53,7 @@ class SqliteUsage:
         for start in range(0, len(records), _AT_ONCE):
             with self._translate_errors(), self._database as database:
                 database.execute("BEGIN IMMEDIATE")
-                database.executemany(sql, map(_row, records[start : start + _AT_ONCE]))
+                database.executemany(sql, map(_make_row, records[start : start + _AT_ONCE]))
             await asyncio.sleep(_BETWEEN)
 
     async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
@@ -115,7 +115,7 @@ class SqliteUsage:
             raise corruption_error(self._path, error) from error
 
 
-def _row(record: UsageRecord) -> tuple[object, ...]:
+def _make_row(record: UsageRecord) -> tuple[object, ...]:
     scope = record.scope
     names = (record.tenant, record.first, scope.agent, scope.invoker, scope.stream and _get_own_id(scope.stream))
     return (record.key, *names, record.actor, encode_usage(record))

@@ -96,12 +96,12 @@ class HidingReader:
         above: dict[str, Mapping[str, Any]] = {}
         for fact in facts:
             if isinstance(fact.payload, MemoryAdded | SessionCreated):
-                above[fact.stream] = _fields_of(fact)
+                above[fact.stream] = _extract_fields(fact)
         found = {}
         for fact in facts:
             if isinstance(fact.payload, Erased):
                 continue
-            said = above.get(fact.stream) or _fields_of(fact)
+            said = above.get(fact.stream) or _extract_fields(fact)
             if by := self.hides(fact.stream, fact.subject, said):
                 found[fact_key(fact.stream, fact.version)] = by
         return found
@@ -139,7 +139,7 @@ class HidingReader:
             if isinstance(payload, OwnerErased):
                 whose = (headers["tenant"], payload.agent, payload.invoker)
                 below = payload.bound(int(headers["ordinal"]))
-                self._owners[whose] = max(self._owners.get(whose, (0, by)), (below, by), key=_below)
+                self._owners[whose] = max(self._owners.get(whose, (0, by)), (below, by), key=_get_hidden_bound)
 
 
 class VisibilityFilter:
@@ -159,15 +159,15 @@ class VisibilityFilter:
             return False
         fact = decode_fact(record, linked=False)
         if isinstance(fact.payload, MemoryAdded | SessionCreated):
-            self._above[fact.stream] = _fields_of(fact)
-        said = self._above.get(fact.stream) or _fields_of(fact)
+            self._above[fact.stream] = _extract_fields(fact)
+        said = self._above.get(fact.stream) or _extract_fields(fact)
         return self._hiding.hides(fact.stream, fact.subject, said) is None
 
 
-def _fields_of(fact: Fact) -> Mapping[str, Any]:
+def _extract_fields(fact: Fact) -> Mapping[str, Any]:
     """Return the fields of a fact that `HidingReader.hides` looks at, and others."""
     return dump_given(fact.payload) | {"ordinal": fact.ordinal}
 
 
-def _below(hidden: tuple[int, Attribution]) -> int:
+def _get_hidden_bound(hidden: tuple[int, Attribution]) -> int:
     return hidden[0]

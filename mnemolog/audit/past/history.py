@@ -109,7 +109,7 @@ def history(records: Iterable[FactRecord], hiding: HidingReader | None = None) -
             at = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.subject, "erased-fact")
             entries.append(HistoryEntry(*at, str(fact.source), fact.time, None, fact.command, erased=by))
             continue
-        entries.append(_entry(fact, known))
+        entries.append(_make_entry(fact, known))
         if isinstance(fact.payload, Erased):
             by = Attribution(fact.time, fact.actor, fact.command)
             took = fact.payload.took
@@ -135,13 +135,13 @@ def select_owned_facts(records: Sequence[FactRecord], agent: str, invoker: str) 
     return mine, len(ended - owners.keys())
 
 
-def _entry(fact: Fact, known: dict[tuple[str, str], dict[str, Any]]) -> HistoryEntry:
+def _make_entry(fact: Fact, known: dict[tuple[str, str], dict[str, Any]]) -> HistoryEntry:
     took = len(fact.payload.took) if isinstance(fact.payload, Erased) else 0
     changes: tuple[Change, ...] = ()
     if not took:
         said = _flatten_fields({name: value for name, value in dump_given(fact.payload).items() if name not in _HIDDEN})
-        before = known.setdefault((fact.stream, _entity(fact, said)), {})
-        changes = tuple(_changes(before, said))
+        before = known.setdefault((fact.stream, _name_entity(fact, said)), {})
+        changes = tuple(_list_changes(before, said))
         _merge(before, said)
     return HistoryEntry(
         fact.stream,
@@ -165,14 +165,14 @@ def _make_erased_entry(fact: Fact, took: Took, by: Attribution) -> HistoryEntry:
     return HistoryEntry(*at, None, time, None, took.command, erased=by)
 
 
-def _entity(fact: Fact, said: Mapping[str, Any]) -> str:
+def _name_entity(fact: Fact, said: Mapping[str, Any]) -> str:
     """Return what a fact changes within its stream: its subject, but for credentials, which all share one subject."""
     named = next((said[one] for one in ("client", "token", "key") if one in said), None)
     named = named if fact.subject == "access" else None
     return fact.subject if named is None else f"{fact.payload.TYPE.split('-')[0]}/{named}"
 
 
-def _changes(before: Mapping[str, Any], said: Mapping[str, Any]) -> Iterator[Change]:
+def _list_changes(before: Mapping[str, Any], said: Mapping[str, Any]) -> Iterator[Change]:
     for name, value in said.items():
         if name not in before:
             yield Change(name, None, value, new=True)

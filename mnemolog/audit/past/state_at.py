@@ -227,10 +227,10 @@ class _Replay:
     def then(self, hiding: HidingReader) -> PastState:
         then = PastState(facts=self._facts, texts=self._texts)
         rows = self._folded.rows
-        erasing = erased_below(fields for key, fields in rows.items() if _kind(key) == "owner")
+        erasing = erased_below(fields for key, fields in rows.items() if _parse_kind(key) == "owner")
         for key, fields in sorted(rows.items(), key=lambda item: (item[1].get("created", 0), item[0])):
-            row = PastRow(_kind(key), key, {**fields, **_get_parent_fields(key)})
-            if not self._readable(row, rows, erasing):
+            row = PastRow(_parse_kind(key), key, {**fields, **_get_parent_fields(key)})
+            if not self._was_readable(row, rows, erasing):
                 continue
             name, _, entry = key.partition("/event/")
             above = rows.get(name, fields) if entry else fields
@@ -244,7 +244,7 @@ class _Replay:
                 then.lost += self._list_lost(fact, fact.payload)
         return then
 
-    def _readable(self, row: PastRow, rows: Mapping[str, Any], erasing: ErasedBelow) -> bool:
+    def _was_readable(self, row: PastRow, rows: Mapping[str, Any], erasing: ErasedBelow) -> bool:
         """Return whether reads showed a row: its owner is asked about, and neither it nor a parent is hidden."""
         if "deleted" in row.fields or row.kind in _INTERNAL:
             return False
@@ -255,7 +255,7 @@ class _Replay:
         if row.kind in {"session", "event"}:
             session = rows.get(row.key.partition("/event/")[0])
             alone = self._about.stream is not None  # then the facts of its space were not read
-            return session is not None and (alone or f"{_tenant(row.key)}/space/{session['space']}" in rows)
+            return session is not None and (alone or f"{_parse_tenant(row.key)}/space/{session['space']}" in rows)
         return "id" in row.fields or row.kind == "policy"
 
     def _list_lost(self, fact: Fact, erased: Erased) -> Iterator[LostEntry]:
@@ -279,14 +279,14 @@ class _Replay:
             yield LostEntry(fact.stream, subject, tuple(version for version, _ in found), by, sure, owned)
 
 
-def _tenant(key: str) -> str:
+def _parse_tenant(key: str) -> str:
     return tenant_of(key.partition("/event/")[0])
 
 
-def _kind(key: str) -> str:
+def _parse_kind(key: str) -> str:
     return key.split("/")[-2]
 
 
 def _get_parent_fields(key: str) -> Mapping[str, str]:
     """Return what the row of an event does not contain: the id of its session."""
-    return {"session": key.split("/")[-3]} if _kind(key) == "event" else {}
+    return {"session": key.split("/")[-3]} if _parse_kind(key) == "event" else {}

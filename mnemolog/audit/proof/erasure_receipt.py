@@ -89,11 +89,11 @@ class Scan:
         if record.headers["ce_type"] in {MemoryErased.TYPE, MemoryDeleted.TYPE} and b'"with_piece"' in record.value:
             self._learned.append((record.headers, canonical_json.reread(record.value)["body"]["with_piece"]))
         if record.headers["ce_type"] in _ERASED:
-            self._erasure(record, record.value, mine=mine)
+            self._note_erasure(record, record.value, mine=mine)
         elif mine:
             self._there[version] = record.headers
 
-    def _erasure(self, record: FactRecord, value: bytes, *, mine: bool) -> None:
+    def _note_erasure(self, record: FactRecord, value: bytes, *, mine: bool) -> None:
         for gone in canonical_json.reread(value)["body"]["took"]:
             link = bytes.fromhex(gone["link"])
             self.ordinals.setdefault(gone["ordinal"], link)

@@ -187,7 +187,7 @@ async def import_facts(log: Log, partitions: int, folder: Path, on_progress: OnP
         await log.take(partition)
         mine = islice((r for r in read(folder) if _is_in_partition(r, partition, partitions)), done, None)
         written = done
-        for batch in _batches(mine):
+        for batch in _split_batches(mine):
             await log.commit(partition, Transaction(begun, "", control=False, facts=tuple(batch)))
             written += len(batch)
             on_progress(f"import partition {partition}", written, 0)
@@ -246,7 +246,7 @@ def _is_in_partition(record: FactRecord, partition: int, partitions: int) -> boo
     return partition_of(int(record.headers["slot"]), partitions) == partition
 
 
-def _batches(records: Iterator[FactRecord]) -> Iterator[Sequence[FactRecord]]:
+def _split_batches(records: Iterator[FactRecord]) -> Iterator[Sequence[FactRecord]]:
     batch: list[FactRecord] = []
     size = 0
     for record in records:

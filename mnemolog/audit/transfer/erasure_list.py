@@ -103,11 +103,11 @@ async def _read_lines(read: AsyncIterator[Sequence[FactRecord]], left: _OpenEras
     async for page in read:
         for record in page:
             if record.value is not None and record.key != CONTROL_KEY:
-                for line in _first(record, left):
+                for line in _scan_fact(record, left):
                     yield line
 
 
-def _first(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
+def _scan_fact(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
     kind, stream, subject = record.headers["ce_type"], record.headers["stream"], record.headers["ce_subject"]
     if kind in _HIDES:
         left.hidden.add((stream, subject))
@@ -118,7 +118,7 @@ def _first(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
     elif kind in ERASED:
         yield from _list_erased(kind, stream, subject, canonical_json.reread(record.value or b"")["body"]["took"], left)
     elif kind in ACCESS:
-        yield from _access(record, left)
+        yield from _scan_credential(record, left)
 
 
 def _list_erased(
@@ -135,7 +135,7 @@ def _list_erased(
     yield Line("erased", stream, subject, tuple(gone["link"] for gone in took))
 
 
-def _access(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
+def _scan_credential(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
     fact = decode_fact(record)
     match fact.payload:
         case ClientCreated(client=client):
@@ -306,7 +306,7 @@ class _Partition:
             took = canonical_json.reread(record.value)["body"]["took"]
             self._unknown += sum(bytes.fromhex(gone["link"]) not in self._links for gone in took)
         if kind in ACCESS:
-            self._access(record)
+            self._track_credential(record)
         elif kind not in ERASED:
             if kind in _SOFT_DELETIONS:
                 self._hidden.add((record.headers["stream"], record.headers["ce_subject"]))
@@ -314,7 +314,7 @@ class _Partition:
             if line is not None:
                 self._found[record.key] = ErasureRecord(line.how, line.stream, line.subject)
 
-    def _access(self, record: FactRecord) -> None:
+    def _track_credential(self, record: FactRecord) -> None:
         fact = decode_fact(record)
         match fact.payload:
             case ClientCreated(client=client):

@@ -98,10 +98,10 @@ class ChainCheck:
             if record.value is None:
                 self._nulls.add(record.key)
             elif record.key == CONTROL_KEY:
-                self._control(record)
+                self._check_control(record)
             else:
                 try:
-                    self._fact(record, record.value)
+                    self._check_fact(record, record.value)
                 except (KeyError, ValueError, TypeError):
                     self._found.wrong(f"the record {record.key} at offset {record.offset} is not a fact of mnemolog")
 
@@ -139,7 +139,7 @@ class ChainCheck:
         self.finish_streams()
         for slot, walked in sorted(self._slots.items()):
             if walked.waiting:
-                gaps = _gaps(walked.tree.size, sorted(walked.waiting))
+                gaps = _find_gaps(walked.tree.size, sorted(walked.waiting))
                 self._found.wrong(f"slot {slot}: {_describe_missing('ordinal', gaps)}")
         for key in sorted(self._nulls - self.erased):
             self._found.wrong(f"{key} has a null record, but no erasure names it")
@@ -149,16 +149,16 @@ class ChainCheck:
         for name, stream in self._streams.items():
             if stream.waiting:
                 there = sorted(stream.waiting)
-                self._found.wrong(f"stream {name}: {_describe_missing('version', _gaps(stream.next, there))}")
+                self._found.wrong(f"stream {name}: {_describe_missing('version', _find_gaps(stream.next, there))}")
 
     # ---- one record --------------------------------------------------------------------------------------------------
 
-    def _control(self, record: FactRecord) -> None:
+    def _check_control(self, record: FactRecord) -> None:
         position = Position.parse(record.headers["position"])
         if position > self.position:
             self.position, self.last = position, record.headers["command"]
 
-    def _fact(self, record: FactRecord, value: bytes) -> None:
+    def _check_fact(self, record: FactRecord, value: bytes) -> None:
         headers = record.headers
         sealed = _sealed(headers)
         kind, time, _, tenant, name, version_text, slot_text, ordinal_text, command, *_ = sealed
@@ -189,7 +189,7 @@ class ChainCheck:
         if walked is None:
             walked = self._slots[slot] = _Slot()
         if kind in _ERASED:
-            self._erasure(name, slot, ordinal, value)
+            self._add_erased_links(name, slot, ordinal, value)
         if ordinal <= walked.last:
             self._found.wrong(f"fact {record.key} at offset {record.offset} comes after later facts of its slot")
         walked.last = ordinal
@@ -214,7 +214,7 @@ class ChainCheck:
             stream.waiting[version] = (link, said)
             self._catch_up(name, stream)
         else:
-            self._link(name, stream, link, said)
+            self._add_link(name, stream, link, said)
             if stream.waiting:
                 self._catch_up(name, stream)
 
@@ -222,14 +222,14 @@ class ChainCheck:
         """Continue the chain over versions that were waiting, and over holes that an erasure explains."""
         while True:
             if (waiting := stream.waiting.pop(stream.next, None)) is not None:
-                self._link(name, stream, *waiting)
+                self._add_link(name, stream, *waiting)
             elif stream.next in stream.took:
                 stream.chain = hash_chain.extend(stream.chain, stream.took.pop(stream.next))
                 stream.next += 1
             else:
                 return
 
-    def _link(self, name: str, stream: _Stream, link: bytes, said: str) -> None:
+    def _add_link(self, name: str, stream: _Stream, link: bytes, said: str) -> None:
         computed = hash_chain.extend(stream.chain, link)
         if computed.hex() != said:
             self._found.wrong(f"the chain of stream {name} breaks at version {stream.next}")
@@ -251,7 +251,7 @@ class ChainCheck:
                 walked.roots[walked.tree.size] = walked.tree.root()
             following = walked.waiting.pop(walked.tree.size, None) if walked.waiting else None
 
-    def _erasure(self, name: str, slot: int, ordinal: int, value: bytes) -> None:
+    def _add_erased_links(self, name: str, slot: int, ordinal: int, value: bytes) -> None:
         """Add the links that an `Erased` keeps of the facts that it erased."""
         stream, walked = self._streams[name], self._slots[slot]
         for gone in canonical_json.reread(value)["body"]["took"]:
@@ -309,7 +309,7 @@ async def verify_extent(log: Facts, partitions: int, on_progress: OnProgress = i
     return LogExtent(ends, positions, heads, erased)
 
 
-def _gaps(first: int, there: list[int]) -> Iterator[tuple[int, int]]:
+def _find_gaps(first: int, there: list[int]) -> Iterator[tuple[int, int]]:
     for number in there:
         if number > first:
             yield first, number - 1

@@ -116,7 +116,7 @@ async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[Pa
     async def attempt() -> tuple[PartitionReport, FoldedViews] | None:
         start = await log.end(partition)
         result, folded, sound = await _verify_once(log, partition, check)
-        doubtful = sound and result.found.count and await _erased_since(log, partition, start)
+        doubtful = sound and result.found.count and await _was_erased_since(log, partition, start)
         return None if doubtful else (result, folded)
 
     return await retry_if_disturbed(attempt)
@@ -204,7 +204,7 @@ async def _compare_views(
         return None
 
 
-async def _erased_since(log: Facts, partition: int, start: int) -> bool:
+async def _was_erased_since(log: Facts, partition: int, start: int) -> bool:
     async for page in pages(log, partition, start):
         if any(record.value is None for record in page):
             return True

@@ -142,7 +142,7 @@ class _FactPager:
                 return found
             facts = [record for record in following if record.value is not None and record.key != CONTROL_KEY]
             self.page = [record for record in facts if self.share.has(record.headers["slot"])]
-            self.sources = [_source(record) for record in self.page]
+            self.sources = [_parse_source(record) for record in self.page]
             self.at = 0
 
 
@@ -189,14 +189,14 @@ class Derivation:
             self._state.expect(identify_commands(mine))
             for command in mine:
                 await self._derive_command(command, Position(decided.epoch, command.offset), facts, oldest)
-            self._ends(commands, walked)
+            self._check_last_command(commands, walked)
             at = commands[-1].offset + 1 if commands else decided.offset
             on_progress(f"derive {share}", min(at, decided.offset) - first, decided.offset - first)
         self._fold_unexplained(await facts.below(None), oldest)
         for stream, version in self._awaited:
             self._found.wrong(f"{stream}@{version} follows from its command, but is missing and was not erased")
 
-    def _ends(self, commands: Sequence[CommandRecord], walked: ChainSummary) -> None:
+    def _check_last_command(self, commands: Sequence[CommandRecord], walked: ChainSummary) -> None:
         """Check that the last decided command has the id that the facts name."""
         at = walked.position.offset - 1
         if self._share.number == 0 and commands and commands[0].offset <= at <= commands[-1].offset:
@@ -208,7 +208,7 @@ class Derivation:
     def _fold_unexplained(self, records: Sequence[FactRecord], first: Position) -> None:
         """Fold facts without a command, and report those that come from commands that should still be kept."""
         for record in records:
-            if _source(record) >= first:
+            if _parse_source(record) >= first:
                 self._found.wrong(f"fact {record.key} names a command that is missing")
             self._fold(record)
 
@@ -216,8 +216,8 @@ class Derivation:
         self, command: CommandRecord, source: Position, facts: _FactPager, oldest: Position
     ) -> None:
         records = await facts.below(Position(source.epoch, source.offset + 1))
-        if records and _source(records[0]) < source:
-            of = next((n for n, record in enumerate(records) if _source(record) >= source), len(records))
+        if records and _parse_source(records[0]) < source:
+            of = next((n for n, record in enumerate(records) if _parse_source(record) >= source), len(records))
             self._fold_unexplained(records[:of], oldest)
             records = records[of:]
         identifier = command.headers.get("ce_id", "")
@@ -332,12 +332,12 @@ class Derivation:
             self._state.save()
 
 
-def _source(record: FactRecord) -> Position:
-    return _position(record.headers["source"])
+def _parse_source(record: FactRecord) -> Position:
+    return _parse_position(record.headers["source"])
 
 
 @lru_cache(1_024)  # each fact's source is parsed several times
-def _position(text: str) -> Position:
+def _parse_position(text: str) -> Position:
     return Position.parse(text)
 
 

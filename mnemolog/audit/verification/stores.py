@@ -102,7 +102,7 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
         found.wrong(f"partition {partition}: the views are at offset {at.offset}, after the end of the log")
         return 0
     await fold_to(log, folded, partition, at.offset)
-    wrong_rows, wrong_indexes = await _differences(views, folded, partition, None, None)
+    wrong_rows, wrong_indexes = await _describe_differences(views, folded, partition, None, None)
     for _ in range(_ATTEMPTS):
         if not wrong_rows and not wrong_indexes:
             break
@@ -111,7 +111,7 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
             found.wrong(f"partition {partition}: the checkpoint of the views has gone back")
             break
         await fold_to(log, folded, partition, before.offset)
-        wrong_rows, wrong_indexes = await _differences(
+        wrong_rows, wrong_indexes = await _describe_differences(
             views, folded, partition, sorted(wrong_rows), sorted(wrong_indexes)
         )
         if before == await views.checkpoint(partition):
@@ -152,7 +152,7 @@ async def row_differences(
     return wrong | {key: f"row {key} is missing" for key in missing}
 
 
-async def _differences(
+async def _describe_differences(
     views: StoredViews, folded: FoldedViews, partition: int, rows: Sequence[str] | None, indexes: Sequence[str] | None
 ) -> tuple[dict[str, str], dict[str, str]]:
     """Return the differences as sentences: by key of the row, and by name of the index."""
@@ -302,11 +302,11 @@ def _compare_embeddings(batch: Sequence[tuple[StoredPoint, str]], embed: EmbedTe
     return {
         point.id: f"vector {point.id} does not match its memory's text"
         for (point, _), vector in zip(batch, vectors, strict=True)
-        if _cosine(point.vector, vector) < _CLOSE
+        if _compute_cosine(point.vector, vector) < _CLOSE
     }
 
 
-def _cosine(one: Sequence[float], other: Sequence[float]) -> float:
+def _compute_cosine(one: Sequence[float], other: Sequence[float]) -> float:
     both = math.sqrt(sum(a * a for a in one)) * math.sqrt(sum(b * b for b in other))
     same = sum(a * b for a, b in zip(one, other, strict=True))
     return same / both if both else float(not any(one) and not any(other))

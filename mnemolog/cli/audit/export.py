@@ -30,7 +30,7 @@ async def write(settings: Settings, options: argparse.Namespace) -> int:
     if options.agent and options.invoker and options.tenant is None:
         options.tenant = find_only_tenant(settings)
     chosen = {name: value for name in _CHOICES if (value := getattr(options, name)) is not None}
-    folder = _empty(options.folder)
+    folder = _create_empty_folder(options.folder)
     with ProgressBar() as bar:
         async with open_audit_log(settings) as here:
             wanted = await _resolve_selection(here, chosen)
@@ -60,7 +60,7 @@ async def _resolve_selection(here: AuditLog, chosen: dict[str, str]) -> Chosen:
     return wanted
 
 
-def _empty(folder: Path) -> Path:
+def _create_empty_folder(folder: Path) -> Path:
     try:
         folder.mkdir(parents=True, exist_ok=True)
         if not any(folder.iterdir()):

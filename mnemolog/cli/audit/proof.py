@@ -106,7 +106,7 @@ class HeadSigner:
         self._also = [place.strip() for place in settings.audit_also.split(",") if place.strip()]
         self._kafka = kafka_options(settings)
         self._found = Differences()
-        self._before = self._newest()
+        self._before = self._read_newest_head()
         self._wanted = [] if self._before is None else claims(self._before)
         sizes: dict[int, list[int]] = {}
         for claim in self._wanted:
@@ -132,7 +132,7 @@ class HeadSigner:
             raise BadConfiguration(message)
         heads = {slot: (size, root.hex()) for walk in self._walks for slot, (size, root) in walk.heads().items()}
         head = new_head(self._key, to_text(now()), heads, self._before, old)
-        _write(self._file(head["number"]), verifier.canonical(head))
+        _write(self._locate_head(head["number"]), verifier.canonical(head))
         self._before = head
         return head
 
@@ -143,13 +143,13 @@ class HeadSigner:
             mark = self._folder / f"sent-{hashlib.sha256(place.encode()).hexdigest()[:16]}"
             done = int(mark.read_text()) if mark.exists() else 0
             for number in range(done + 1, last + 1):
-                await _send_document(place, self._file(number).read_bytes(), self._kafka)
+                await _send_document(place, self._locate_head(number).read_bytes(), self._kafka)
                 mark.write_text(str(number))
 
-    def _file(self, number: int) -> Path:
+    def _locate_head(self, number: int) -> Path:
         return self._folder / f"head-{number:08}.json"
 
-    def _newest(self) -> Mapping[str, Any] | None:
+    def _read_newest_head(self) -> Mapping[str, Any] | None:
         if not any(self._folder.glob("head-*.json")):
             return None
         heads = verifier.read_heads(self._folder)

@@ -58,7 +58,7 @@ async def replay(settings: Settings, options: argparse.Namespace) -> int:
         async with open_audit_log(settings) as here:
             then = await replay_state(here.log, here.partitions, about, moment, project, bar.update)
     whose = options.tenant or tenant_of(options.stream or "")
-    await record_reads(settings, {whose: len(then.rows)} if whose and then.rows else {}, _scope(options))
+    await record_reads(settings, {whose: len(then.rows)} if whose and then.rows else {}, _make_usage_scope(options))
     if options.json:
         for plain in [*(row.to_json() for row in then.rows), *(lost.to_json() for lost in then.lost)]:
             sys.stdout.write(escape_controls(json.dumps(plain, ensure_ascii=False)) + "\n")
@@ -67,7 +67,7 @@ async def replay(settings: Settings, options: argparse.Namespace) -> int:
     return 0 if then.rows or then.lost else 1
 
 
-def _scope(options: argparse.Namespace) -> UsageScope:
+def _make_usage_scope(options: argparse.Namespace) -> UsageScope:
     return UsageScope(options.agent, options.invoker, options.stream)
 
 
@@ -86,11 +86,11 @@ def _parse_question(options: argparse.Namespace) -> tuple[AuditSubject, Moment]:
 
 
 def _format_state(then: PastState) -> str:
-    lines = [_row(row) for row in then.rows] + [_format_lost(lost) for lost in then.lost]
+    lines = [_format_row(row) for row in then.rows] + [_format_lost(lost) for lost in then.lost]
     return "".join(f"{escape_controls(line)}\n" for line in lines) or "there was nothing then\n"
 
 
-def _row(row: PastRow) -> str:
+def _format_row(row: PastRow) -> str:
     plain = row.to_json()
     kind, identifier = plain.pop("kind"), plain.pop("id", row.key.rpartition("/")[2])
     return f"{kind:<8} {identifier}  {canonical_json.text({k: v for k, v in plain.items() if v is not None})}"
@@ -113,8 +113,8 @@ async def show(settings: Settings, options: argparse.Namespace) -> int:
         options.tenant = find_only_tenant(settings)
     about = parse_subject(options)
     async with open_audit_log(settings) as here:
-        entries, unknown = await _entries(here, about)
-    await record_reads(settings, Counter(tenant_of(entry.stream) for entry in entries), _scope(options))
+        entries, unknown = await _read_entries(here, about)
+    await record_reads(settings, Counter(tenant_of(entry.stream) for entry in entries), _make_usage_scope(options))
     for entry in entries:
         said = [json.dumps(entry.to_json(), ensure_ascii=False)] if options.json else lines(entry)
         sys.stdout.writelines(f"{escape_controls(line)}\n" for line in said)
@@ -143,12 +143,12 @@ def parse_subject(options: argparse.Namespace) -> AuditSubject:
     return AuditSubject(owner=(tenant, agent, invoker))
 
 
-async def _entries(here: AuditLog, about: AuditSubject) -> tuple[Sequence[HistoryEntry], int]:
+async def _read_entries(here: AuditLog, about: AuditSubject) -> tuple[Sequence[HistoryEntry], int]:
     where = about.partitions(here.partitions)
     if about.command is not None:
-        return await _of_command(here, where, about.command), 0
+        return await _read_command_entries(here, where, about.command), 0
     if about.stream is not None and "/" in about.stream and isinstance(here.log, SqliteLog):
-        return await _of_stream(here.log, about.stream), 0
+        return await _read_stream_entries(here.log, about.stream), 0
     hiding = HidingReader(here.log)
     records = await collect_records(hiding, where, about.wants)
     await hiding.caught_up(where)
@@ -158,7 +158,7 @@ async def _entries(here: AuditLog, about: AuditSubject) -> tuple[Sequence[Histor
     return [entry for entry in history(records, hiding) if entry.took or about.names(entry.stream, entry.subject)], 0
 
 
-async def _of_stream(log: SqliteLog, name: str) -> Sequence[HistoryEntry]:
+async def _read_stream_entries(log: SqliteLog, name: str) -> Sequence[HistoryEntry]:
     """Return a stream's entries. Read only this stream, and the facts that may hide its entries."""
     records, hiding = _select_present(await log.stream(name)), HidingReader(log)
     hiding.learn([*records, *await log.list_owner_erasures(tenant_of(name))])
@@ -168,7 +168,7 @@ async def _of_stream(log: SqliteLog, name: str) -> Sequence[HistoryEntry]:
     return history(records, hiding)
 
 
-async def _of_command(here: AuditLog, where: Sequence[int], command: str) -> Sequence[HistoryEntry]:
+async def _read_command_entries(here: AuditLog, where: Sequence[int], command: str) -> Sequence[HistoryEntry]:
     """Return the changes by a command. Its streams are read whole, because a change also shows the earlier value."""
 
     def is_touched(record: FactRecord) -> bool:
@@ -210,7 +210,7 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
         records = await usage.records(wanted, limit)
         more = await usage.count(wanted) - len(records) if len(records) == limit else 0
     for record in records:
-        text = json.dumps(record.to_json(), ensure_ascii=False) if options.json else _line(record)
+        text = json.dumps(record.to_json(), ensure_ascii=False) if options.json else _format_usage_line(record)
         sys.stdout.writelines(f"{escape_controls(line)}\n" for line in text.split("\n"))
     if more > 0:
         sys.stderr.write(f"{more} older records are not shown; see --limit\n")
@@ -220,7 +220,7 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
     return 0
 
 
-def _line(record: UsageRecord) -> str:
+def _format_usage_line(record: UsageRecord) -> str:
     scope = record.scope
     parts = [("agent", scope.agent), ("invoker", scope.invoker), ("", scope.stream)]
     where = " ".join(f"{name} {text}".strip() for name, text in parts if text is not None) or "the whole tenant"
@@ -247,7 +247,7 @@ def add_audit(parser: argparse.ArgumentParser) -> None:
     _import(group)
     _sign(group)
     _prove(group)
-    _usage(group)
+    _add_usage_command(group)
 
 
 def _add_verb(group: Subcommands, name: str, what: str) -> argparse.ArgumentParser:
@@ -257,7 +257,7 @@ def _add_verb(group: Subcommands, name: str, what: str) -> argparse.ArgumentPars
     return command
 
 
-def _owner(command: argparse.ArgumentParser) -> None:
+def _add_owner_options(command: argparse.ArgumentParser) -> None:
     command.add_argument("--tenant", help="whose data")
     command.add_argument("--agent", help="the agent")
     command.add_argument("--invoker", metavar="USER", help="the person; also called --user")
@@ -272,7 +272,7 @@ def _show(group: Subcommands) -> None:
         help="a stream's name, or the id of a memory, session, space, message or message group",
     )
     command.add_argument("--command", metavar="ID", help="what the command with this id did")
-    _owner(command)
+    _add_owner_options(command)
     add_json_option(command, "JSON Lines")
     command.set_defaults(run=_run_show)
 
@@ -314,7 +314,7 @@ def _replay(group: Subcommands) -> None:
     command.add_argument(
         "--as-of", required=True, metavar="MOMENT", help="a time, all of a day, or a position as `audit show` prints it"
     )
-    _owner(command)
+    _add_owner_options(command)
     add_json_option(command, "JSON Lines")
     command.set_defaults(run=_run_replay)
 
@@ -328,7 +328,7 @@ def _export(group: Subcommands) -> None:
     command = _add_verb(group, "export", "write the facts as JSON Lines: a backup, a move, or a part for an auditor")
     command.add_argument("folder", type=Path, metavar="FOLDER", help="where to write; created if missing")
     command.add_argument("--stream", metavar="STREAM", help="only this stream, by its name or the id at its end")
-    _owner(command)
+    _add_owner_options(command)
     command.add_argument("--since", metavar="MOMENT", help="only what happened from this time or position on")
     command.add_argument("--until", metavar="MOMENT", help="only what happened by this time or position")
     command.set_defaults(run=_run_export)
@@ -354,12 +354,12 @@ def _run_import(settings: Settings, options: argparse.Namespace) -> int:
 
 def _sign(group: Subcommands) -> None:
     command = _add_verb(group, "sign", "sign the heads of all slots once; mnemolog worker audit does it on a schedule")
-    _signer(command)
+    _add_signer_options(command)
     command.add_argument("--old-key", type=Path, metavar="FILE", help="the previous key, which confirms the new one")
     command.set_defaults(run=_run_sign)
 
 
-def _signer(command: argparse.ArgumentParser) -> None:
+def _add_signer_options(command: argparse.ArgumentParser) -> None:
     command.add_argument("--key", dest="audit_key", metavar="FILE", help="the auditor's key; created if missing")
     command.add_argument("--heads", dest="audit_heads", metavar="FOLDER", help="where signed heads go")
     command.add_argument("--also", dest="audit_also", metavar="URLS", help="further places, as in the settings")
@@ -390,9 +390,9 @@ def _run_prove(settings: Settings, options: argparse.Namespace) -> int:
     return asyncio.run(prove(settings, options))
 
 
-def _usage(group: Subcommands) -> None:
+def _add_usage_command(group: Subcommands) -> None:
     command = _add_verb(group, "usage", "the usage log: who read what, when and how often, hour by hour")
-    _owner(command)
+    _add_owner_options(command)
     command.add_argument("--stream", help="the id of a session or space, or the name of what an audit asked about")
     command.add_argument("--actor", help="a principal, such as client/planner")
     command.add_argument("--since", metavar="T", help="only records that began at this time or later")

@@ -67,7 +67,7 @@ def former_rules(settings: Settings) -> Sequence[Rules]:
         return ()
     try:
         lines = text_of(Path(settings.former_rules).read_bytes()).split("\n")
-        return [_rules(line) for line in lines if line.strip()]
+        return [_parse_rules(line) for line in lines if line.strip()]
     except (OSError, ValueError, TypeError, AttributeError, Malformed) as error:
         message = (
             f"MNEMOLOG_FORMER_RULES must name a file of lines that `mnemolog config rules` has printed, and"
@@ -76,7 +76,7 @@ def former_rules(settings: Settings) -> Sequence[Rules]:
         raise BadConfiguration(message) from None
 
 
-def _rules(line: str) -> Rules:
+def _parse_rules(line: str) -> Rules:
     read: dict[str, Any] = json.loads(line)
     said: dict[str, Any] = {name: tuple(value) if isinstance(value, list) else value for name, value in read.items()}
     said.setdefault("unique_ids", False)  # a line from before this rule existed
@@ -98,7 +98,7 @@ async def verify(settings: Settings, options: argparse.Namespace) -> int:
     signed, results = _load_progress(
         options.resume, _read_signed_heads(options), partial(_identify_task, settings, partitions)
     )
-    task, heads = _identify_task(settings, partitions, signed), _heads(signed)
+    task, heads = _identify_task(settings, partitions, signed), _read_heads(signed)
     left = [partition for partition in range(partitions) if partition not in results]
     known: dict[int, Memories] = {}
 
@@ -149,7 +149,7 @@ def _read_signed_heads(options: argparse.Namespace) -> _Signed:
     return heads
 
 
-def _heads(signed: _Signed) -> Sequence[SlotHead]:
+def _read_heads(signed: _Signed) -> Sequence[SlotHead]:
     """Return the claims of signed heads, without duplicates."""
     if not signed:
         return ()
@@ -171,11 +171,15 @@ async def _verify_one(
 def _check(settings: Settings, partitions: int, on_progress: OnProgress) -> Check:
     rules = settings.rules()
     return Check(
-        partitions, lambda: _state(rules), project, candidates(rules, former_rules(settings)), on_progress=on_progress
+        partitions,
+        lambda: _create_state(rules),
+        project,
+        candidates(rules, former_rules(settings)),
+        on_progress=on_progress,
     )
 
 
-def _state(rules: Rules) -> State:
+def _create_state(rules: Rules) -> State:
     """Return an empty state in a temporary database, with the same indexes as a snapshot."""
     return State(SqliteSnapshot(sqlite3.connect("", isolation_level=None), rules))
 

@@ -97,7 +97,7 @@ def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
     """Parse an array, or objects over several lines. If there is a mistake, yield only that."""
     try:
         text = "\n".join(check_line(line, number) for number, line in numbered)
-        found = list(_values(text))
+        found = list(_parse_values(text))
     except Malformed as error:
         yield Document(numbered[0][0], why=f"{error}; nothing of the file was taken")
         return
@@ -116,7 +116,7 @@ def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
         yield Document(numbered[line][0], value, whole=True)
 
 
-def _values(text: str) -> Iterator[tuple[int, Any]]:
+def _parse_values(text: str) -> Iterator[tuple[int, Any]]:
     """Yield each object with its position. Raises ValueError for invalid JSON, or an array without an end."""
     at, inside = 0, False
     while (at := _skip_space(text, at)) < len(text):

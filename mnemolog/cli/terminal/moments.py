@@ -95,7 +95,7 @@ def parse_moment(text: str, now: int, *, until: bool = False, zone: tzinfo | Non
     here = _to_local_time(now, zone).replace(tzinfo=None)
     if said.lower() in {"now", ""}:
         return _describe_time(now, zone)
-    span = _span(said.lower(), here) if exact is None else _Span(exact)
+    span = _parse_span(said.lower(), here) if exact is None else _Span(exact)
     at = _resolve_local_time(span.begin, zone, late=until)
     if until and span.end is not None:
         at = _resolve_local_time(span.end, zone, late=False) - 1
@@ -133,7 +133,7 @@ def _split_zone(text: str, zone: tzinfo | None) -> tuple[str, tzinfo | None]:
     return text, zone
 
 
-def _span(text: str, here: datetime) -> _Span:
+def _parse_span(text: str, here: datetime) -> _Span:
     """Parse a day with or without a time, a month, or a time ago. Raises ValueError."""
     if found := _AGO.fullmatch(text):
         return _Span(_subtract_duration(here, 1 if found[1][0] in "ao" else int(found[1]), found[2]))
@@ -142,15 +142,19 @@ def _span(text: str, here: datetime) -> _Span:
         raise ValueError(message)
     words = text.replace(" at ", " ").removeprefix("last ").split(" ")
     for count in range(len(words), -1, -1):
-        day = _day(" ".join(words[:count]), here)
+        day = _parse_day(" ".join(words[:count]), here)
         if day is not None:
             begin, end = day
             rest = " ".join(words[count:])
-            return _Span(datetime.combine(begin, _clock(rest))) if rest else _Span(_midnight(begin), _midnight(end))
+            return (
+                _Span(datetime.combine(begin, _parse_clock(rest)))
+                if rest
+                else _Span(_to_midnight(begin), _to_midnight(end))
+            )
     raise ValueError(text)
 
 
-def _day(text: str, here: datetime) -> tuple[date, date] | None:
+def _parse_day(text: str, here: datetime) -> tuple[date, date] | None:
     """Return the first day of the named day or month, and the day after its end; None if the text names neither."""
     today = here.date()
     near = {"": 0, "today": 0, "yesterday": -1, "tomorrow": 1}.get(text)
@@ -166,18 +170,18 @@ def _day(text: str, here: datetime) -> tuple[date, date] | None:
                 return None
             month = int(parts["month"]) if name is None else _MONTHS.index(name[:3]) + 1
             first = date(int(parts["year"]), month, int(parts["day"] or 1))
-            return first, first + timedelta(days=1) if parts["day"] else _months(first, 1)
+            return first, first + timedelta(days=1) if parts["day"] else _add_months(first, 1)
     return None
 
 
 def _subtract_duration(here: datetime, count: int, unit: str) -> datetime:
     """Subtract a duration in local time: a day ago is the same time of day, even if the clocks have changed."""
     if unit in {"month", "year"}:
-        return datetime.combine(_months(here.date(), -count * (1 if unit == "month" else _NOON)), here.time())
+        return datetime.combine(_add_months(here.date(), -count * (1 if unit == "month" else _NOON)), here.time())
     return here - timedelta(seconds=count * _LENGTHS[unit[0]])
 
 
-def _months(day: date, count: int) -> date:
+def _add_months(day: date, count: int) -> date:
     """Return the same day some months later, or the last day of that month if it is shorter."""
     year, month = divmod(day.year * _NOON + day.month - 1 + count, _NOON)
     for last in range(day.day, 0, -1):
@@ -189,7 +193,7 @@ def _months(day: date, count: int) -> date:
     raise ValueError(day)
 
 
-def _clock(text: str) -> time:
+def _parse_clock(text: str) -> time:
     """Parse a time of day. Raises ValueError."""
     found = _CLOCK.fullmatch({"noon": "12:00", "midnight": "0:00"}.get(text, text))
     if found is None or (found[2] is None and found[5] is None):
@@ -202,7 +206,7 @@ def _clock(text: str) -> time:
     return time(hour, int(found[2] or 0), int(found[3] or 0), int((found[4] or "0").ljust(6, "0")))
 
 
-def _midnight(day: date) -> datetime:
+def _to_midnight(day: date) -> datetime:
     return datetime.combine(day, time())
 
 

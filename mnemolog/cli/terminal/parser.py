@@ -106,7 +106,7 @@ class Parser(argparse.ArgumentParser):
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Parse the arguments, and remember which parser did so last."""
         Parser._deepest = self
-        rest = self._without_named(list(sys.argv[1:] if args is None else args))
+        rest = self._remove_named(list(sys.argv[1:] if args is None else args))
         needed = [action for action in self._named if action.required]
         for action in needed:
             action.required = False
@@ -118,7 +118,7 @@ class Parser(argparse.ArgumentParser):
         self._named = {}
         return parsed, unknown
 
-    def _without_named(self, given: list[str]) -> list[str]:
+    def _remove_named(self, given: list[str]) -> list[str]:
         """Remove positional arguments that are given by name, and remember their values."""
         places: dict[str, argparse.Action] = {}
         for action in self._get_positional_actions():

@@ -92,7 +92,7 @@ def read_records(records: Iterable[Record | Problem], source: Source) -> Iterato
                 yield record
                 continue
             for fields in _unwrap(record.value):
-                yield from _guard(record.place, _route(fields, record.place, source, rows))
+                yield from _guard(record.place, _route_record(fields, record.place, source, rows))
         ordered = rows.execute("SELECT * FROM rows ORDER BY reader, chat, rowid")
         for (reader, _), group in groupby(ordered, key=lambda row: row[:2]):
             places, chat = zip(*((place, json.loads(text)) for *_, place, text in group), strict=True)
@@ -114,7 +114,7 @@ def _unwrap(value: object, depth: int = 0) -> Iterator[Fields]:
             yield {**record, "user_id": owner} if owner and not find_name(record, *USER_FIELDS) else record
 
 
-def _route(fields: Fields, place: str, source: Source, rows: sqlite3.Connection) -> Iterator[Item]:
+def _route_record(fields: Fields, place: str, source: Source, rows: sqlite3.Connection) -> Iterator[Item]:
     """Read a record, or keep it in `rows` until its conversation is complete."""
     for reader in READERS:
         if reader.accepts(fields):

@@ -314,56 +314,56 @@ def target_mark(seen: StateReader, command: _AboutOne) -> bytes:
 def create_client(seen: StateReader, case: DecisionContext, command: CreateClient) -> Decision:
     """A client id is unique among the tenant's live clients."""
     target = command.target
-    if target.client in _state(seen, case).clients:
+    if target.client in _get_state(seen, case).clients:
         return Rejected(Reason.KEY_TAKEN, "a client with this id exists; revoke it first or choose another id")
     payload = ClientCreated(client=target.client, secret_sha256=target.secret_sha256, **dump_given(command.parts[0]))
-    return [_draft(case, payload, part=0)]
+    return [_make_draft(case, payload, part=0)]
 
 
 def revoke_client(seen: StateReader, case: DecisionContext, command: RevokeClient) -> Decision:
     """Only what is valid can be revoked."""
-    if command.target.client not in _state(seen, case).clients:
+    if command.target.client not in _get_state(seen, case).clients:
         return Rejected(Reason.NOT_FOUND, "there is no client with this id")
-    return [_draft(case, ClientRevoked(client=command.target.client))]
+    return [_make_draft(case, ClientRevoked(client=command.target.client))]
 
 
 def create_token(seen: StateReader, case: DecisionContext, command: CreateToken) -> Decision:
     """A token id is unique among the tenant's live tokens."""
     target = command.target
-    if target.token in _state(seen, case).tokens:
+    if target.token in _get_state(seen, case).tokens:
         return Rejected(Reason.KEY_TAKEN, "a token with this id exists")
     payload = TokenCreated(token=target.token, token_sha256=target.token_sha256, **dump_given(command.parts[0]))
-    return [_draft(case, payload, part=0)]
+    return [_make_draft(case, payload, part=0)]
 
 
 def revoke_token(seen: StateReader, case: DecisionContext, command: RevokeToken) -> Decision:
     """Only what is valid can be revoked."""
-    if command.target.token not in _state(seen, case).tokens:
+    if command.target.token not in _get_state(seen, case).tokens:
         return Rejected(Reason.NOT_FOUND, "there is no token with this id")
-    return [_draft(case, TokenRevoked(token=command.target.token))]
+    return [_make_draft(case, TokenRevoked(token=command.target.token))]
 
 
 def create_key(seen: StateReader, case: DecisionContext, command: CreateKey) -> Decision:
     """A key id is unique among the tenant's live keys; no key is an operator's, a worker's or a gateway's actor."""
     target, (part,) = command.target, command.parts
-    if target.key in _state(seen, case).keys:
+    if target.key in _get_state(seen, case).keys:
         return Rejected(Reason.KEY_TAKEN, "a key with this id exists")
     if part.actor.startswith(RESERVED):
         return Rejected(Reason.INVALID, f"the actor of a key must not begin with {', '.join(RESERVED)}; name an agent")
-    return [_draft(case, KeyCreated(key=target.key, public_key=target.public_key, **dump_given(part)), part=0)]
+    return [_make_draft(case, KeyCreated(key=target.key, public_key=target.public_key, **dump_given(part)), part=0)]
 
 
 def revoke_key(seen: StateReader, case: DecisionContext, command: RevokeKey) -> Decision:
     """Only what is valid can be revoked."""
-    if command.target.key not in _state(seen, case).keys:
+    if command.target.key not in _get_state(seen, case).keys:
         return Rejected(Reason.NOT_FOUND, "there is no key with this id")
-    return [_draft(case, KeyRevoked(key=command.target.key))]
+    return [_make_draft(case, KeyRevoked(key=command.target.key))]
 
 
-def _draft(case: DecisionContext, payload: Payload, part: int | None = None) -> Draft:
+def _make_draft(case: DecisionContext, payload: Payload, part: int | None = None) -> Draft:
     return Draft(name_singleton(case.tenant, "access"), "access", payload, part)
 
 
-def _state(seen: StateReader, case: DecisionContext) -> AccessState:
+def _get_state(seen: StateReader, case: DecisionContext) -> AccessState:
     found = seen.stream(name_singleton(case.tenant, "access"))
     return found.body if found and isinstance(found.body, AccessState) else AccessState()

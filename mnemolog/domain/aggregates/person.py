@@ -161,7 +161,7 @@ def evolve(seen: StateReader, state: PersonState | None, fact: Fact, delta: Delt
     """Return the state after one more fact, and index the person of a hold."""
     match fact.payload:
         case PersonHeld() as said:
-            marks = tuple(make_hold_mark(seen, fact.slot, mark) for mark in _marks(seen, fact.tenant, said))
+            marks = tuple(make_hold_mark(seen, fact.slot, mark) for mark in _compute_marks(seen, fact.tenant, said))
             for mark in marks:
                 delta.owned[mark, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
             return PersonState(marks, fact.ordinal, "hold")
@@ -175,7 +175,7 @@ def evolve(seen: StateReader, state: PersonState | None, fact: Fact, delta: Delt
             return state or PersonState()
 
 
-def _marks(seen: StateReader, tenant: str, said: PersonHeld) -> Iterator[bytes]:
+def _compute_marks(seen: StateReader, tenant: str, said: PersonHeld) -> Iterator[bytes]:
     yield b""
     yield seen.mark("user", tenant, said.user)
     yield seen.mark("participant", said.user)

@@ -152,7 +152,7 @@ def evolve(seen: StateReader, state: SessionState | None, fact: Fact, delta: Del
     state = state or SessionState()
     match fact.payload:
         case SessionCreated() as created:
-            key = _key_mark(seen, created.space, created.deduplication_key)
+            key = _mark_key(seen, created.space, created.deduplication_key)
             if key:
                 delta.keys[key] = own_id(fact.stream)
             delta.owned[make_space_mark(seen, created.space), fact.ordinal] = Owned(
@@ -238,7 +238,7 @@ def _evolve_erased(
     )
 
 
-def _key_mark(seen: StateReader, space: str, key: str | None) -> bytes:
+def _mark_key(seen: StateReader, space: str, key: str | None) -> bytes:
     return seen.mark("session", space, key) if key is not None else b""
 
 
@@ -250,7 +250,7 @@ def create(seen: StateReader, case: DecisionContext, command: CreateSession) -> 
     (new,) = command.parts
     if not readable_space(seen, case, command.target):
         return no_space()
-    key = _key_mark(seen, command.target.space, new.deduplication_key)
+    key = _mark_key(seen, command.target.space, new.deduplication_key)
     if key and (existing := seen.key(key)):
         detail = "another session of this space has this deduplication key; use that one or choose another key"
         return Rejected(Reason.KEY_TAKEN, detail, existing)
@@ -276,7 +276,7 @@ def update(seen: StateReader, case: DecisionContext, command: UpdateSession) -> 
     if change.lifecycle_strategies and (refused := refusal(seen, state, change.lifecycle_strategies, case.rules)):
         return refused
     payload = SessionUpdated(version=state.version + 1, **dump_given(change))
-    name = _stream(case, command.target)
+    name = _name_stream(case, command.target)
     draft = Draft(name, command.target.session, payload, part=0)
     if change.lifecycle_strategies:
         state = state._replace(strategies=fold_strategies(seen, change.lifecycle_strategies))
@@ -288,7 +288,7 @@ def delete(seen: StateReader, case: DecisionContext, command: DeleteSession) -> 
     state = find_visible_session(seen, case, command.target)
     if isinstance(state, Rejected):
         return state
-    return [Draft(_stream(case, command.target), command.target.session, SessionDeleted())]
+    return [Draft(_name_stream(case, command.target), command.target.session, SessionDeleted())]
 
 
 def append(seen: StateReader, case: DecisionContext, command: AppendEvents) -> Decision:
@@ -296,10 +296,10 @@ def append(seen: StateReader, case: DecisionContext, command: AppendEvents) -> D
     state = find_visible_session(seen, case, command.target)
     if isinstance(state, Rejected):
         return state
-    if refused := _foreign_emitter(seen, state, (event.emitter for event in command.parts)):
+    if refused := _refuse_foreign_emitter(seen, state, (event.emitter for event in command.parts)):
         return refused
-    name = _stream(case, command.target)
-    tokens = [_tokens(event.body, case.rules) for event in command.parts]
+    name = _name_stream(case, command.target)
+    tokens = [_count_body_tokens(event.body, case.rules) for event in command.parts]
     drafts = [_draft_event(name, state.next + i, event, i, tokens[i]) for i, event in enumerate(command.parts)]
     return drafts + draft_executions(
         name, find_due_by_count(state, state.events + len(drafts), state.tokens + sum(tokens))
@@ -311,17 +311,17 @@ def change_events(seen: StateReader, case: DecisionContext, command: UpdateEvent
     state = find_visible_session(seen, case, command.target)
     if isinstance(state, Rejected):
         return state
-    name = _stream(case, command.target)
+    name = _name_stream(case, command.target)
     for change in command.parts:
         if refused := _check_changeable(seen.token(name, change.sequence_id), change):
             return refused
-    if refused := _foreign_emitter(seen, state, (c.emitter for c in command.parts if c.emitter)):
+    if refused := _refuse_foreign_emitter(seen, state, (c.emitter for c in command.parts if c.emitter)):
         return refused
     drafts = [_draft_event_update(name, change, i, case.rules) for i, change in enumerate(command.parts)]
     more = 0
     for change in command.parts:
         if "body" in change.model_fields_set and (token := seen.token(name, change.sequence_id)):
-            more += _tokens(change.body, case.rules) - token.tokens
+            more += _count_body_tokens(change.body, case.rules) - token.tokens
     return drafts + draft_executions(name, find_due_by_count(state, state.events, state.tokens + more))
 
 
@@ -330,10 +330,10 @@ def delete_event(seen: StateReader, case: DecisionContext, command: DeleteEvent)
     state = find_visible_session(seen, case, command.target)
     if isinstance(state, Rejected):
         return state
-    name = _stream(case, command.target)
+    name = _name_stream(case, command.target)
     token = seen.token(name, command.target.sequence)
     if token is None or not token.live:
-        return _no_event(command.target.sequence)
+        return _reject_missing_event(command.target.sequence)
     return [Draft(name, entry(command.target.sequence), EventDeleted())]
 
 
@@ -345,7 +345,7 @@ def draft_executions(name: str, kinds: Iterable[str]) -> list[Draft]:
     return drafts
 
 
-def _stream(case: DecisionContext, target: SessionTarget) -> str:
+def _name_stream(case: DecisionContext, target: SessionTarget) -> str:
     return stream(case.tenant, "session", target.session)
 
 
@@ -353,7 +353,7 @@ def find_visible_session(seen: StateReader, case: DecisionContext, target: Sessi
     """Return the session if the caller owns its space and neither is hidden, otherwise a rejection."""
     if not readable_space(seen, case, target):
         return no_space()
-    found = seen.stream(_stream(case, target))
+    found = seen.stream(_name_stream(case, target))
     if found is None or not isinstance(found.body, SessionState):
         return no_session()
     if found.body.deleted or found.body.space != target.space:
@@ -361,7 +361,7 @@ def find_visible_session(seen: StateReader, case: DecisionContext, target: Sessi
     return found.body
 
 
-def _foreign_emitter(seen: StateReader, state: SessionState, emitters: Iterable[Emitter]) -> Rejected | None:
+def _refuse_foreign_emitter(seen: StateReader, state: SessionState, emitters: Iterable[Emitter]) -> Rejected | None:
     users = {emitter.id for emitter in emitters if emitter.type == "user"}
     if all(user is not None and seen.mark("participant", user) in state.participants for user in users):
         return None
@@ -372,7 +372,7 @@ def _foreign_emitter(seen: StateReader, state: SessionState, emitters: Iterable[
 
 def _check_changeable(token: EventToken | None, change: EventChange) -> Rejected | None:
     if token is None or not token.live:
-        return _no_event(change.sequence_id)
+        return _reject_missing_event(change.sequence_id)
     if change.created_at is None:
         return None
     try:
@@ -394,11 +394,11 @@ def _draft_event_update(name: str, change: EventChange, part: int, rules: Rules)
     sequence = fields.pop("sequence_id")
     fields.pop("created_at", None)
     if "body" in fields:
-        fields["tokens"] = _tokens(change.body, rules)
+        fields["tokens"] = _count_body_tokens(change.body, rules)
     return Draft(name, entry(sequence), EventUpdated(**fields), part)
 
 
-def _tokens(body: Json, rules: Rules) -> int:
+def _count_body_tokens(body: Json, rules: Rules) -> int:
     return count_tokens(body["content"], rules.tokens)
 
 
@@ -407,5 +407,5 @@ def no_session() -> Rejected:
     return Rejected(Reason.NOT_FOUND, "there is no session with this id in this memory space")
 
 
-def _no_event(sequence: int) -> Rejected:
+def _reject_missing_event(sequence: int) -> Rejected:
     return Rejected(Reason.NOT_FOUND, f"there is no event {sequence} in this session")

@@ -38,7 +38,7 @@ class Trigger(BaseModel):
     never: Literal[True] | None = None
 
     @model_validator(mode="after")
-    def _exactly_one(self) -> Self:
+    def _require_exactly_one(self) -> Self:
         if len(self.model_dump(exclude_none=True)) != 1:
             message = "a trigger has exactly one of ttl, eventCount, tokenCount, idle, never"
             raise ValueError(message)
@@ -63,7 +63,7 @@ class LifecycleStrategy(BaseModel):
     opts: Options | None = None
 
     @model_validator(mode="after")
-    def _fitting_options(self) -> Self:
+    def _check_options(self) -> Self:
         if self.type == "soft_delete" and self.opts is not None:
             message = "soft_delete takes no opts"
             raise ValueError(message)

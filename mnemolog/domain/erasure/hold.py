@@ -34,7 +34,7 @@ def refusal(seen: StateReader, case: DecisionContext, command: Command) -> Rejec
     if isinstance(command, owner.EraseOwner | message.DeleteConversation):
         marks = iter([memory.owner_mark(seen, case.tenant, command.target.agent, command.target.invoker)])
     else:
-        marks = _marks(seen, case, *about)
+        marks = _compute_marks(seen, case, *about)
     return (
         is_held() if any(seen.list_owned(make_hold_mark(seen, case.slot, mark), 1) for mark in marks if mark) else None
     )
@@ -69,7 +69,7 @@ def _find_deletion_target(command: Command) -> tuple[str, str] | None:  # noqa: 
             return None
 
 
-def _marks(seen: StateReader, case: DecisionContext, kind: str, identifier: str) -> Iterator[bytes]:
+def _compute_marks(seen: StateReader, case: DecisionContext, kind: str, identifier: str) -> Iterator[bytes]:
     """Yield the marks of the people whose data it is: the owner, the user of a space, or participants."""
     name = seen.group_of(identifier) if kind == "message" else stream(case.tenant, kind, identifier)  # type: ignore[arg-type]
     found = seen.stream(name) if name else None

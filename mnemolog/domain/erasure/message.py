@@ -44,7 +44,7 @@ def delete_conversation(seen: StateReader, case: DecisionContext, command: Delet
     learned = _find_learned(seen, memory.conversation_mark(seen, case.tenant, talk.agent, talk.invoker, talk.group))
     drafts = purge_many(seen, case, learned[:LEARNED_AT_ONCE], _MEMORY_FACTS, with_source=True)
     name = message.group_of(seen, case, talk)
-    if name is not None and len(learned) <= LEARNED_AT_ONCE and (messages := _first_messages(seen, name)):
+    if name is not None and len(learned) <= LEARNED_AT_ONCE and (messages := _read_first_messages(seen, name)):
         drafts.insert(0, erase_messages(seen, case, name, messages))
     return drafts or message.no_conversation()
 
@@ -66,7 +66,7 @@ def list_facts(seen: StateReader, name: str, added: Written) -> Sequence[Written
     return seen.list_facts(name, added.subject, message.FACT_LIMIT)
 
 
-def _first_messages(seen: StateReader, name: str) -> list[Sequence[Written]]:
+def _read_first_messages(seen: StateReader, name: str) -> list[Sequence[Written]]:
     """Return the facts of a group's first messages; none if its owner's erasure hides them."""
     found = seen.stream(name)
     written, _ = ranges.reach(seen, name, None)

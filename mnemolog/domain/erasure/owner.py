@@ -131,12 +131,12 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
     left = ranges.inventory(seen, case.rules, state.owner, room)
     rows = [row for row in left if row.ordinal < state.below]
     if rows:
-        return _range(seen, case, rows, room)
+        return _erase_range(seen, case, rows, room)
     took = ranges.summarize_erased(seen, case, seen.list_facts(name, None, 1))
     return [Draft(name, own_id(name), OwnerClosed(took=took, ended=True))]
 
 
-def _range(seen: StateReader, case: DecisionContext, rows: Sequence[Owned], room: int) -> Decision:
+def _erase_range(seen: StateReader, case: DecisionContext, rows: Sequence[Owned], room: int) -> Decision:
     drafts: list[Draft] = []
     groups: dict[str, list[Sequence[Written]]] = {}
     for row in rows:

@@ -27,10 +27,10 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
     If a session has no facts left to erase, this writes the closing `Erased`.
     """
     name = stream(case.tenant, "session", command.target.id)
-    state, chosen = _state(seen, name), command.target.entry
+    state, chosen = _get_state(seen, name), command.target.entry
     if state is None or (chosen is not None and not seen.list_facts(name, chosen, 1)):
         return no_session()
-    hidden = _hidden_event(seen, name, chosen) if chosen else None
+    hidden = _find_hiding_time(seen, name, chosen) if chosen else None
     if hidden is None:
         hidden = _find_hidden_time(seen, name, state)
     if hidden is None:
@@ -45,7 +45,7 @@ def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
 
     The eraser then continues. Erasing a whole range at once would make the caller wait.
     """
-    state = _state(seen, name)
+    state = _get_state(seen, name)
     if state is None:
         return no_session()
     small = ranges.reach(seen, name, None)[1]
@@ -60,7 +60,7 @@ def draft_purge(
     seen: StateReader, case: DecisionContext, name: str, *, room: int | None = None, entry: str | None = None
 ) -> tuple[Draft, int]:
     """Return the draft that erases the first facts of a session or of one of its entries, and their number."""
-    state = _state(seen, name) or SessionState()
+    state = _get_state(seen, name) or SessionState()
     written, all_of_it = ranges.reach(seen, name, entry)
     some = written[:room]
     whole = all_of_it and len(some) == len(written)
@@ -93,7 +93,7 @@ def _make_erased_payload(
     )
 
 
-def _state(seen: StateReader, name: str) -> SessionState | None:
+def _get_state(seen: StateReader, name: str) -> SessionState | None:
     found = seen.stream(name)
     return found.body if found and isinstance(found.body, SessionState) else None
 
@@ -108,7 +108,7 @@ def _find_hidden_time(seen: StateReader, name: str, state: SessionState) -> int 
     return space.body.hidden if isinstance(space.body, SpaceState) else 0
 
 
-def _hidden_event(seen: StateReader, name: str, chosen: str) -> int | None:
+def _find_hiding_time(seen: StateReader, name: str, chosen: str) -> int | None:
     """Return when an event with remaining facts was hidden; 0 if a first range of it has already been erased."""
     if not chosen.startswith("event/"):
         return None

@@ -33,7 +33,7 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
         return early
     room = ranges.get_erase_limit(command.target)
     if command.target.kind == "contents":
-        return _range(seen, case, name, room)
+        return _erase_range(seen, case, name, room)
     written, all_of_it = ranges.reach(seen, name, None)
     some = written[:room]
     return [_draft_erasure(seen, case, name, some, ended=all_of_it and len(some) == len(written))]
@@ -45,15 +45,15 @@ def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
     if found is None or not isinstance(found.body, SpaceState):
         return no_space()
     written, all_of_it = ranges.reach(seen, name, None)
-    sessions = _sessions(seen, case, name, 1)
+    sessions = _list_sessions(seen, case, name, 1)
     if found.body.deleted or (all_of_it and not sessions):
-        return _range(seen, case, name, _FIRST if sessions else len(written))
+        return _erase_range(seen, case, name, _FIRST if sessions else len(written))
     return [Draft(name, own_id(name), SpaceDeleted()), _draft_erasure(seen, case, name, written[:_FIRST], ended=False)]
 
 
-def _range(seen: StateReader, case: DecisionContext, name: str, room: int) -> Decision:
+def _erase_range(seen: StateReader, case: DecisionContext, name: str, room: int) -> Decision:
     written, all_of_it = ranges.reach(seen, name, None)
-    sessions = _sessions(seen, case, name, room)
+    sessions = _list_sessions(seen, case, name, room)
     if all_of_it and not sessions and len(written) <= room:
         return [_draft_erasure(seen, case, name, written, ended=True)]
     own = written[:-1] if all_of_it else written
@@ -69,7 +69,7 @@ def _range(seen: StateReader, case: DecisionContext, name: str, room: int) -> De
     return drafts
 
 
-def _sessions(seen: StateReader, case: DecisionContext, name: str, limit: int) -> list[str]:
+def _list_sessions(seen: StateReader, case: DecisionContext, name: str, limit: int) -> list[str]:
     rows = ranges.inventory(seen, case.rules, make_space_mark(seen, own_id(name)), limit)
     return [row.stream for row in rows]
 

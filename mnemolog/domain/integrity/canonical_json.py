@@ -20,7 +20,7 @@ NESTING_LIMIT = 200
 """How deep objects and arrays may be nested. A record adds a few levels to the caller's JSON."""
 
 
-def _no_constant(name: str) -> NoReturn:
+def _refuse_constant(name: str) -> NoReturn:
     message = f"{name} is not JSON"
     raise ValueError(message)
 
@@ -37,11 +37,11 @@ _ESCAPE = "\\u"
 """Valid UTF-8 can contain a lone surrogate only as an escape."""
 _STRICT = (False, False)
 """Arguments of the encoder: do not skip keys that are not text, and do not allow NaN."""
-_DECODER = json.JSONDecoder(parse_constant=_no_constant, parse_float=_parse_finite)
+_DECODER = json.JSONDecoder(parse_constant=_refuse_constant, parse_float=_parse_finite)
 _REREADER = json.JSONDecoder()
 
 
-def _encoder(*, sort_keys: bool) -> Callable[[Any], str]:
+def _make_encoder(*, sort_keys: bool) -> Callable[[Any], str]:
     """Return a function that writes compact JSON.
 
     `JSONEncoder.encode` is slower, as it creates its C encoder each time.
@@ -55,8 +55,8 @@ def _encoder(*, sort_keys: bool) -> Callable[[Any], str]:
     return lambda value: "".join(encode(value, 0))
 
 
-_compact = _encoder(sort_keys=False)
-_sorted = _encoder(sort_keys=True)
+_compact = _make_encoder(sort_keys=False)
+_sorted = _make_encoder(sort_keys=True)
 
 
 def loads(raw: bytes | str) -> Any:
@@ -71,7 +71,7 @@ def loads_with_depth(raw: bytes | str) -> tuple[Any, int]:
         value = _DECODER.decode(content)
         depth = content.count("{") + content.count("[")  # it cannot be deeper
         if depth > NESTING_LIMIT // 2:
-            depth = _depth(value)
+            depth = _measure_depth(value)
         if depth <= NESTING_LIMIT and (_ESCAPE in content or content is raw):
             dumps(value)
     except RecursionError:
@@ -109,7 +109,7 @@ def _reread(raw: bytes | str, kept: Literal["none", "keys"]) -> Any:
         return _REREADER.decode(raw if isinstance(raw, str) else raw.decode())
 
 
-def _depth(value: Any) -> int:
+def _measure_depth(value: Any) -> int:
     """Return how deep a value that was read is nested, counting level by level."""
     level: list[Any] = [[value]]
     depth = 0

@@ -159,14 +159,14 @@ def read_grant(text: str) -> Grant | None:
         return None
     try:
         said = canonical_json.loads(text)
-        grant = Grant(*(_text(said[name]) for name in Grant._fields))
-        signature = _text(said["signature"])
+        grant = Grant(*(_require_text(said[name]) for name in Grant._fields))
+        signature = _require_text(said["signature"])
     except (ValueError, KeyError, TypeError):
         return None
     return grant if is_signed_by(grant.authority, grant_message(grant), signature) else None
 
 
-def _text(value: object) -> str:
+def _require_text(value: object) -> str:
     if not isinstance(value, str):
         raise TypeError
     return value
@@ -198,16 +198,16 @@ def find_signature_flaw(said: tuple[str, str, str, str], proof: Proof | None, at
     grant = read_grant(proof.grant)
     if grant is None:
         return "its grant cannot be read, or is not signed by the authority that it names; renew it"
-    if why := _not_granted(grant, tenant, actor, at, rules):
+    if why := _explain_not_granted(grant, tenant, actor, at, rules):
         return why
     if must and kind.startswith(_CREDENTIALS) and not actor.startswith(_MAY_CHANGE_CREDENTIALS):
         return "a granted key may not change credentials; an operator does, with `mnemolog keys`, `clients` or `tokens`"
-    return _not_signed(
+    return _explain_not_signed(
         {"ce_id": identifier, "ce_type": kind, "tenant": tenant, "actor": actor}, proof, grant, at, rules
     )
 
 
-def _not_granted(grant: Grant, tenant: str, actor: str, at: int, rules: Rules) -> str:
+def _explain_not_granted(grant: Grant, tenant: str, actor: str, at: int, rules: Rules) -> str:
     if grant.authority not in rules.authorities:
         return "its grant is of an authority that does not count here, or does not count any more; renew it"
     if grant.tenant != tenant:
@@ -220,7 +220,7 @@ def _not_granted(grant: Grant, tenant: str, actor: str, at: int, rules: Rules) -
     return ""
 
 
-def _not_signed(headers: dict[str, str], proof: Proof, grant: Grant, at: int, rules: Rules) -> str:
+def _explain_not_signed(headers: dict[str, str], proof: Proof, grant: Grant, at: int, rules: Rules) -> str:
     time = instant(proof.time)
     if time is None:
         return f"its time of signing, the header {TIME}, must be like 2026-11-25T09:30:00Z"

@@ -113,7 +113,7 @@ class UsageFilter:
         """The only slot that such records can have; None if there may be several."""
         if self.tenant is not None and self.agent is not None and self.invoker is not None:
             return slot_of(self.tenant, self.agent, self.invoker)
-        return None if self.stream is None else _slot_at_end(self.stream)
+        return None if self.stream is None else _parse_final_slot(self.stream)
 
 
 class Usage(Protocol):
@@ -161,11 +161,11 @@ def slot_of_scope(tenant: str, scope: UsageScope) -> int:
     """Return the slot of a scope: that of its owner or stream, otherwise of the tenant."""
     if scope.agent is not None and scope.invoker is not None:
         return slot_of(tenant, scope.agent, scope.invoker)
-    found = None if scope.stream is None else _slot_at_end(scope.stream)
+    found = None if scope.stream is None else _parse_final_slot(scope.stream)
     return slot_of(tenant) if found is None else found
 
 
-def _slot_at_end(stream: str) -> int | None:
+def _parse_final_slot(stream: str) -> int | None:
     identifier = parse_id(stream[-_ID_AT_END:])
     return None if identifier is None else slot_in(identifier)
 

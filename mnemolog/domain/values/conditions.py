@@ -60,7 +60,7 @@ def _is_number(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
-def _equality_key(value: object) -> Hashable:
+def _make_equality_key(value: object) -> Hashable:
     if isinstance(value, list | dict):
         return ()  # equal to no value of a condition
     if isinstance(value, bool):
@@ -96,11 +96,11 @@ class Comparison:
         if fold := _SUBSTRINGS.get(how):
             part = fold(str(self.values[0]))
             return any(isinstance(item, str) and part in fold(item) for item in items)
-        return self._keys.isdisjoint(map(_equality_key, items)) is (how == "$nin")
+        return self._keys.isdisjoint(map(_make_equality_key, items)) is (how == "$nin")
 
     @cached_property
     def _keys(self) -> frozenset[Hashable]:
-        return frozenset(map(_equality_key, self.values))
+        return frozenset(map(_make_equality_key, self.values))
 
     @cached_property
     def _time(self) -> int | None:

@@ -47,12 +47,12 @@ def locate(records: Iterable[FactRecord]) -> list[Append]:
     offsets: dict[str, list[int]] = defaultdict(list)
     for record in records:
         if record.key != CONTROL_KEY:
-            for name in _lists_of(record):
+            for name in _name_lists(record):
                 offsets[name].append(record.offset)
     return [Append(name, found) for name, found in offsets.items()]
 
 
-def _lists_of(record: FactRecord) -> Iterator[str]:
+def _name_lists(record: FactRecord) -> Iterator[str]:
     stream = record.key.rpartition("@")[0]  # a null record has no headers
     tenant, identifier = tenant_of(stream), own_id(stream)
     yield of_stream(tenant, identifier)

@@ -21,14 +21,14 @@ TENANT_LIMIT = 256
 _LAST_EXPIRY = from_text("2200-01-01T00:00:00Z")  # its microseconds are exact as a double
 
 
-def _not_blank(text: str) -> str:
+def _refuse_blank(text: str) -> str:
     if not text.strip():
         message = "must not be blank"
         raise ValueError(message)
     return text
 
 
-Name = Annotated[str, Field(min_length=1, max_length=NAME_LIMIT), AfterValidator(_not_blank)]
+Name = Annotated[str, Field(min_length=1, max_length=NAME_LIMIT), AfterValidator(_refuse_blank)]
 """A name that the caller chooses: agent, invoker, message group, participant, user."""
 
 Id = Annotated[str, Field(min_length=1, max_length=ID_LIMIT)]

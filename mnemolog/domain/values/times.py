@@ -17,11 +17,11 @@ _BEGINNING = _EPOCH.replace(tzinfo=None)
 def to_text(at: int) -> str:
     """Return a time as `2026-11-18T12:26:40.123000Z`."""
     seconds, micros = divmod(at, SECOND)
-    return f"{_second(seconds)}.{micros:06d}Z"
+    return f"{_format_second(seconds)}.{micros:06d}Z"
 
 
 @lru_cache(1_024)  # many facts have the same second, and each time is written several times
-def _second(seconds: int) -> str:
+def _format_second(seconds: int) -> str:
     return (_BEGINNING + timedelta(seconds=seconds)).isoformat(timespec="seconds")
 
 

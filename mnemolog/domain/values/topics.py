@@ -54,12 +54,12 @@ class Topic:
         return {name: value for name, value in self.settings.items() if name in _KEEPING}
 
 
-def _settings(**own: str | int) -> dict[str, str]:
+def _make_settings(**own: str | int) -> dict[str, str]:
     common = {"segment_ms": 6 * _HOUR, "max_message_bytes": _MAX_MESSAGE}
     return {name.replace("_", "."): str(value) for name, value in (common | own).items()}
 
 
-_COMMAND_SETTINGS = _settings(
+_COMMAND_SETTINGS = _make_settings(
     cleanup_policy="delete",
     retention_ms=7 * _DAY,
     retention_bytes=-1,  # a broker's default could delete records that were never read
@@ -80,7 +80,7 @@ TOPICS = (
         "the command's",
         "compacted, for ever",
         "sequencer",
-        _settings(
+        _make_settings(
             cleanup_policy="compact",
             max_compaction_lag_ms=6 * _HOUR,
             min_compaction_lag_ms=_HOUR,
@@ -94,7 +94,7 @@ TOPICS = (
         "the command's",
         "deleted after 1 day",
         "sequencer",
-        _settings(cleanup_policy="delete", retention_ms=_DAY),
+        _make_settings(cleanup_policy="delete", retention_ms=_DAY),
     ),
     Topic(
         USAGE,
@@ -102,7 +102,7 @@ TOPICS = (
         "slot % N",
         "compacted",
         "gateway, retention",
-        _settings(cleanup_policy="compact", max_compaction_lag_ms=6 * _HOUR, delete_retention_ms=48 * _HOUR),
+        _make_settings(cleanup_policy="compact", max_compaction_lag_ms=6 * _HOUR, delete_retention_ms=48 * _HOUR),
     ),
     Topic(
         DEAD_LETTERS,
@@ -110,7 +110,7 @@ TOPICS = (
         "any",
         "deleted after 30 days",
         "workers",
-        _settings(cleanup_policy="delete", retention_ms=30 * _DAY),
+        _make_settings(cleanup_policy="delete", retention_ms=30 * _DAY),
     ),
     Topic(INBOX, "any", "any", "deleted after 7 days", "agents", _COMMAND_SETTINGS, optional=True),
 )

@@ -76,7 +76,7 @@ async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme)
     found, why = None, ""
     if credential and len(credential) <= _LONGEST and scheme.lower() in {"token", "bearer"}:
         if scheme.lower() == "bearer" and credential.count(".") == _DOTS:
-            found = await _by_client(gateway, credential)
+            found = await _authenticate_client(gateway, credential)
             if found is None and gateway.issuer is not None:
                 match await oidc.principal(gateway.issuer, credential, gateway.ports.clock()):
                     case oidc.Invalid(why):
@@ -84,7 +84,7 @@ async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme)
                     case Principal() as found:
                         pass
         if found is None:
-            found = await _by_token(gateway, credential)
+            found = await _authenticate_token(gateway, credential)
     if found is None:
         if credential:
             gateway.refusals.record_refusal(request, why)
@@ -118,7 +118,7 @@ def issue(gateway: Gateway, client: ClientRow, tenant: str) -> dict[str, Any]:
     }
 
 
-async def _by_token(gateway: Gateway, credential: str) -> Principal | None:
+async def _authenticate_token(gateway: Gateway, credential: str) -> Principal | None:
     row = await gateway.ports.queries.token(hashlib.sha256(credential.encode("latin-1")).hexdigest())
     if row is None or has_expired(gateway, row):
         return None
@@ -134,8 +134,8 @@ def has_expired(gateway: Gateway, row: ClientRow | TokenRow) -> bool:
     return ends is not None and gateway.ports.clock() >= ends
 
 
-async def _by_client(gateway: Gateway, credential: str) -> Principal | None:
-    claims = _claims(gateway, credential)
+async def _authenticate_client(gateway: Gateway, credential: str) -> Principal | None:
+    claims = _read_claims(gateway, credential)
     return None if claims is None else await find_client_principal(gateway, claims["sub"], claims)
 
 
@@ -147,7 +147,7 @@ async def find_client_principal(gateway: Gateway, client: str, claims: dict[str,
     return Principal(claims["tenant"], f"client/{row['id']}", rights=client_rights(row["roles"], admin=row["admin"]))
 
 
-def _claims(gateway: Gateway, credential: str) -> dict[str, Any] | None:
+def _read_claims(gateway: Gateway, credential: str) -> dict[str, Any] | None:
     try:
         claims = _verify_token(credential, gateway.settings.token_key)
         # Checked by our own clock, so that tests can set the time.

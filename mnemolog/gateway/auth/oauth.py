@@ -62,7 +62,7 @@ async def token(call: Call) -> Response:
 
 
 async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
-    for credentials in _credentials(call.request, form):
+    for credentials in _parse_credentials(call.request, form):
         client = await authenticate_client(call.gateway, credentials)
         if client is None:
             continue
@@ -79,7 +79,7 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
     return _refuse("invalid_client", "the client is not known, or its secret is another one", 401)
 
 
-def _credentials(request: Request, form: dict[str, list[str]]) -> Iterator[ClientCredentials]:
+def _parse_credentials(request: Request, form: dict[str, list[str]]) -> Iterator[ClientCredentials]:
     if "client_id" in form:
         yield ClientCredentials(form["client_id"][0], form.get("client_secret", [""])[0])
     scheme, _, encoded = request.headers.get("authorization", "").strip().partition(" ")

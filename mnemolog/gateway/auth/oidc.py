@@ -165,7 +165,7 @@ def _list_algorithms(key: jwt.PyJWK | None) -> frozenset[str]:
 def _explain_untimely(claims: Mapping[str, Any], now: int) -> str:
     """Return why a token is not valid at this time, by our own clock, which tests can set; nothing if it is."""
     until, since = claims["exp"], claims.get("nbf", 0)
-    if not _number(until) or not _number(since):
+    if not _is_number(until) or not _is_number(since):
         return "its claims exp and nbf must be numbers"
     if now >= until:
         return f"it expired {now - until:.0f} s ago"
@@ -178,9 +178,9 @@ def read_principal(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Inv
     if tenant is None:
         tenant = issuer.default_tenant
     named = {
-        f"{issuer.tenant} (MNEMOLOG_OIDC_TENANT_CLAIM)": _name(tenant, TENANT_LIMIT),
-        f"{issuer.user} (MNEMOLOG_OIDC_USER_CLAIM)": _name(user, NAME_LIMIT),
-        "sub": _name(subject, NAME_LIMIT),
+        f"{issuer.tenant} (MNEMOLOG_OIDC_TENANT_CLAIM)": _is_name(tenant, TENANT_LIMIT),
+        f"{issuer.user} (MNEMOLOG_OIDC_USER_CLAIM)": _is_name(user, NAME_LIMIT),
+        "sub": _is_name(subject, NAME_LIMIT),
     }
     if wrong := [name for name, good in named.items() if not good]:
         return Invalid(f"it has no valid claim {' and '.join(wrong)}; it has {', '.join(sorted(claims))}")
@@ -213,11 +213,11 @@ def claim(claims: Mapping[str, Any], name: str) -> Any:
     return found
 
 
-def _name(value: Any, most: int) -> bool:
+def _is_name(value: Any, most: int) -> bool:
     return isinstance(value, str) and 0 < len(value) <= most and value.strip() == value and value.isprintable()
 
 
-def _number(value: Any) -> bool:
+def _is_number(value: Any) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 

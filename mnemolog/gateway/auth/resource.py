@@ -27,25 +27,25 @@ def challenge(issuer: Issuer | None, request: Request) -> str:
     if issuer is None or request.scope["path"] != RESOURCE:
         return "Bearer"
     # The scope comes first, because the URL may contain `scope=`, too, and some clients take the first.
-    return f'Bearer scope="{_scope(issuer)}", resource_metadata="{_url(request, METADATA)}"'
+    return f'Bearer scope="{_format_scope(issuer)}", resource_metadata="{_build_url(request, METADATA)}"'
 
 
 def describe_resource(issuer: Issuer, request: Request) -> Mapping[str, Any]:
     """Return the metadata of `/mcp`, for the query with which it is asked for."""
     return {
-        "resource": _url(request, RESOURCE),
+        "resource": _build_url(request, RESOURCE),
         "authorization_servers": [issuer.url],
-        "scopes_supported": _scope(issuer).split(),
+        "scopes_supported": _format_scope(issuer).split(),
         "bearer_methods_supported": ["header"],
         "resource_name": "mnemolog",
     }
 
 
-def _scope(issuer: Issuer) -> str:
+def _format_scope(issuer: Issuer) -> str:
     return " ".join(issuer.scope.split())
 
 
-def _url(request: Request, path: str) -> str:
+def _build_url(request: Request, path: str) -> str:
     """Return the URL of a path here as the client knows it, with the request's query."""
     base, query = request.base_url, request.scope["query_string"].decode("latin-1")
     # Believed from any proxy, because only the sender of the header gets this answer.

@@ -120,14 +120,14 @@ class ConsoleAuth:
         if any(not isinstance(value, str) for value in given.values() if value is not None):
             message = "once, token, client, secret, code, state and issuer are texts"
             raise invalid(message, "body")
-        claims = await self._claims(call.request, cast("dict[str, str | None]", given))
-        if claims is None or await self._principal(claims) is None:
+        claims = await self._make_claims(call.request, cast("dict[str, str | None]", given))
+        if claims is None or await self._find_principal(claims) is None:
             self._gateway.refusals.record_refusal(call.request)
             raise Problem(Failure.UNAUTHENTICATED, _WRONG)
-        claims |= {"began": self._now(), "id": self._gateway.ports.entropy(16).hex()}
+        claims |= {"began": self._read_clock(), "id": self._gateway.ports.entropy(16).hex()}
         response = self._keep(call.request, answer_no_content(), claims)
         if claims["by"] == "issuer":
-            response.delete_cookie(_cookie(call.request, "-issuer"), API, httponly=True, samesite="strict")
+            response.delete_cookie(_name_cookie(call.request, "-issuer"), API, httponly=True, samesite="strict")
         return response
 
     async def begin(self, call: Call) -> Response:
@@ -142,28 +142,28 @@ class ConsoleAuth:
         """End the session, if there is one. Return where to sign out at the issuer, if it was begun there."""
         claims = self._read(call.request)
         if claims is not None:
-            self._over.add(claims["id"], _compute_session_end(claims), self._now())
+            self._over.add(claims["id"], _compute_session_end(claims), self._read_clock())
         provider = self._gateway.issuer and self._gateway.issuer.provider
         out = await provider.find_logout_url() if provider and claims is not None and claims["by"] == "issuer" else None
         response = answer_no_content() if out is None else answer({"out": out})
-        response.delete_cookie(_cookie(call.request), API, httponly=True, samesite="strict")
+        response.delete_cookie(_name_cookie(call.request), API, httponly=True, samesite="strict")
         return response
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
-    def _now(self) -> int:
+    def _read_clock(self) -> int:
         return self._gateway.ports.clock() // SECOND
 
-    async def _claims(self, request: Request, given: dict[str, str | None]) -> dict[str, Any] | None:
+    async def _make_claims(self, request: Request, given: dict[str, str | None]) -> dict[str, Any] | None:
         """Return the claims of a session for these credentials, or None if they are unknown."""
         if (once := given["once"]) is not None:
             tenant = self._gateway.redeem_link(once) if self._gateway.redeem_link is not None else None
             return None if tenant is None else {"by": "link", "tenant": tenant}
         if (token := given["token"]) is not None:
             token = token.strip()
-            return {"by": "token", "sha256": _sha256(token), "user": user_in(token)}
+            return {"by": "token", "sha256": _hash_text(token), "user": user_in(token)}
         if (code := given["code"]) is not None and (state := given["state"]) is not None:
-            begun = request.cookies.get(_cookie(request, "-issuer"), "")
+            begun = request.cookies.get(_name_cookie(request, "-issuer"), "")
             principal = await self._login.finish(begun, state, code, given["issuer"])
             who = {
                 "tenant": principal.tenant,
@@ -184,7 +184,7 @@ class ConsoleAuth:
             return None
         return {"by": "client", "client": row["id"], "zone": row["tenant"], "made": row["created"], "tenant": tenant}
 
-    async def _principal(self, claims: dict[str, Any]) -> Principal | None:
+    async def _find_principal(self, claims: dict[str, Any]) -> Principal | None:
         """Return who a session belongs to, or None if the credential is no longer valid. Raises Unavailable."""
         if claims["by"] == "link":
             return Principal(claims["tenant"], OPERATOR, rights=RIGHTS)
@@ -210,22 +210,22 @@ class ConsoleAuth:
 
     async def _find_session(self, request: Request) -> tuple[Principal, dict[str, Any]] | None:
         claims = self._read(request)
-        principal = None if claims is None else await self._principal(claims)
+        principal = None if claims is None else await self._find_principal(claims)
         return None if claims is None or principal is None else (principal, claims)
 
     def _read(self, request: Request) -> dict[str, Any] | None:
         """Return the claims in the cookie, or None if it is missing, expired or not signed here."""
         try:
-            claims: dict[str, Any] = jwt.decode(request.cookies.get(_cookie(request), ""), self._key, [_ALGORITHM])
+            claims: dict[str, Any] = jwt.decode(request.cookies.get(_name_cookie(request), ""), self._key, [_ALGORITHM])
         except (jwt.PyJWTError, ValueError, RecursionError):
             return None
-        now = self._now()
+        now = self._read_clock()
         over = now >= min(_compute_session_end(claims), claims["seen"] + _UNUSED) or claims["id"] in self._over
         return None if over else claims
 
     def _keep(self, request: Request, response: Response, claims: dict[str, Any]) -> Response:
         """Send the session to the browser, marked as used now."""
-        text = jwt.encode({**claims, "seen": self._now()}, self._key, _ALGORITHM)
+        text = jwt.encode({**claims, "seen": self._read_clock()}, self._key, _ALGORITHM)
         _send(request, response, "", text)
         return response
 
@@ -265,15 +265,15 @@ def _send(request: Request, response: Response, purpose: str, text: str, seconds
     """Send a cookie that only the console's own requests carry."""
     secure = request.url.scheme == "https"
     response.set_cookie(
-        _cookie(request, purpose), text, seconds, path=API, httponly=True, samesite="strict", secure=secure
+        _name_cookie(request, purpose), text, seconds, path=API, httponly=True, samesite="strict", secure=secure
     )
 
 
-def _cookie(request: Request, purpose: str = "") -> str:
+def _name_cookie(request: Request, purpose: str = "") -> str:
     """Return the cookie's name. It contains the port, because a host's ports share their cookies."""
     _, port = request.scope.get("server") or ("", None)
     return f"mnemolog-{port or 0}{purpose}"
 
 
-def _sha256(text: str) -> str:
+def _hash_text(text: str) -> str:
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()

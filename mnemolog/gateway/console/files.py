@@ -35,13 +35,13 @@ HEADERS: Mapping[str, str] = {
 
 
 @cache
-def _names() -> tuple[str, ...]:
+def _list_files() -> tuple[str, ...]:
     return tuple(sorted(path.relative_to(_FOLDER).as_posix() for path in _FOLDER.rglob("*") if path.suffix in _TYPES))
 
 
 @cache
 def _hash_files() -> str:
-    return hashlib.sha256(b"".join((_FOLDER / name).read_bytes() for name in _names())).hexdigest()[:16]
+    return hashlib.sha256(b"".join((_FOLDER / name).read_bytes() for name in _list_files())).hexdigest()[:16]
 
 
 @cache
@@ -78,4 +78,4 @@ def routes() -> list[Route]:
         del request
         return RedirectResponse("../console", headers=HEADERS)  # the page's links to its files are relative to /console
 
-    return [Route("/console", page), Route("/console/", without_slash), *map(part, _names())]
+    return [Route("/console", page), Route("/console/", without_slash), *map(part, _list_files())]

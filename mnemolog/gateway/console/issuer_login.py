@@ -81,7 +81,7 @@ class IssuerLogin:
         self._key = hmac.digest(gateway.settings.token_key, b"mnemolog console sign-in", "sha256")
         self._spent = SpentIds()
 
-    def _parts(self) -> tuple[oidc.Issuer, oidc.Provider]:
+    def _require_issuer(self) -> tuple[oidc.Issuer, oidc.Provider]:
         issuer = self._gateway.issuer
         if issuer is None or issuer.provider is None:
             detail = "nobody can sign in at an identity provider here: MNEMOLOG_OIDC_CLIENT is not set"
@@ -90,7 +90,7 @@ class IssuerLogin:
 
     async def begin(self, page: Any, origin: str | None) -> PendingLogin:
         """Begin for the console at the URL `page`, which the browser knows best. Raises Problem."""
-        issuer, provider = self._parts()
+        issuer, provider = self._require_issuer()
         found = _PAGE.fullmatch(page) if isinstance(page, str) else None
         if found is None or origin not in {None, found["origin"]}:
             message = "page is the URL of this console"
@@ -100,7 +100,7 @@ class IssuerLogin:
             address = await provider.address()
         except Unavailable:
             raise Problem(Failure.AWAY, _AWAY) from None
-        challenge = _text(hashlib.sha256(self._secret("verifier", state).encode()).digest())
+        challenge = _encode_base64(hashlib.sha256(self._derive_secret("verifier", state).encode()).digest())
         asked = {
             **dict(issuer.login_parameters),
             "response_type": "code",
@@ -108,49 +108,49 @@ class IssuerLogin:
             "redirect_uri": page,
             "scope": issuer.scope,
             "state": state,
-            "nonce": self._secret("nonce", state),
+            "nonce": self._derive_secret("nonce", state),
             "code_challenge": challenge,
             "code_challenge_method": "S256",
         }
-        cookie = jwt.encode({"state": state, "page": page, "began": self._now()}, self._key, _ALGORITHM)
+        cookie = jwt.encode({"state": state, "page": page, "began": self._read_clock()}, self._key, _ALGORITHM)
         return PendingLogin(f"{address}{'&' if '?' in address else '?'}{urlencode(asked)}", cookie)
 
     async def finish(self, cookie: str, state: str, code: str, sender: str | None) -> Principal:
         """Return who has signed in. `sender` is the issuer that the answer names, if it names one. Raises Problem."""
-        issuer, provider = self._parts()
-        page = self._page(cookie, state)
+        issuer, provider = self._require_issuer()
+        page = self._find_start_page(cookie, state)
         if page is None or state in self._spent:
             raise Problem(Failure.UNAUTHENTICATED, _OLD)
         if sender not in {None, issuer.url}:  # RFC 9207
             why = f"the answer is from the issuer {ascii(sender)[:_TOLD]}, not {issuer.url!r}"
             raise _refuse_answer(why)
-        self._spent.add(state, self._now() + LONGEST, self._now())
-        verifier = self._secret("verifier", state)
+        self._spent.add(state, self._read_clock() + LONGEST, self._read_clock())
+        verifier = self._derive_secret("verifier", state)
         form = {"grant_type": "authorization_code", "code": code, "redirect_uri": page, "code_verifier": verifier}
         try:
             tokens = await provider.redeem(form)
             if "error" in tokens:
                 _log.warning(
                     "the issuer gave no tokens to somebody who signed in: %a (%.300a)%s",
-                    _reason(tokens),
+                    _extract_reason(tokens),
                     tokens["error"],
                     _OURS if tokens["error"] in {"invalid_client", "unauthorized_client"} else "",
                 )
-                raise Problem(Failure.UNAUTHENTICATED, f"the identity provider refused: {_reason(tokens)}")
-            return await self._principal(issuer, provider, tokens, self._secret("nonce", state))
+                raise Problem(Failure.UNAUTHENTICATED, f"the identity provider refused: {_extract_reason(tokens)}")
+            return await self._verify_login(issuer, provider, tokens, self._derive_secret("nonce", state))
         except Unavailable:
             raise Problem(Failure.AWAY, _AWAY) from None
 
-    def _page(self, cookie: str, state: str) -> str | None:
+    def _find_start_page(self, cookie: str, state: str) -> str | None:
         """Return where the sign-in with this state began, or None if this cookie does not belong to it or is old."""
         try:
             begun = jwt.decode(cookie, self._key, [_ALGORITHM])
         except (jwt.PyJWTError, ValueError, RecursionError):
             return None
         known = hmac.compare_digest(begun["state"].encode(), state.encode(errors="replace"))
-        return str(begun["page"]) if known and self._now() < begun["began"] + LONGEST else None
+        return str(begun["page"]) if known and self._read_clock() < begun["began"] + LONGEST else None
 
-    async def _principal(
+    async def _verify_login(
         self, issuer: oidc.Issuer, provider: oidc.Provider, tokens: Mapping[str, Any], nonce: str
     ) -> Principal:
         """Verify the ID token, which proves who signed in here, and return what the person may do."""
@@ -183,11 +183,11 @@ class IssuerLogin:
             )
         return found
 
-    def _now(self) -> int:
+    def _read_clock(self) -> int:
         return self._gateway.ports.clock() // SECOND
 
-    def _secret(self, purpose: str, state: str) -> str:
-        return _text(hmac.digest(self._key, f"{purpose} {state}".encode(errors="replace"), "sha256"))
+    def _derive_secret(self, purpose: str, state: str) -> str:
+        return _encode_base64(hmac.digest(self._key, f"{purpose} {state}".encode(errors="replace"), "sha256"))
 
 
 def _is_same_person(access: Mapping[str, Any], identity: Mapping[str, Any]) -> bool:
@@ -197,7 +197,7 @@ def _is_same_person(access: Mapping[str, Any], identity: Mapping[str, Any]) -> b
     return bool(identity.get("oid")) and all(access.get(name) == identity.get(name) for name in ("oid", "tid"))
 
 
-def _text(raw: bytes) -> str:
+def _encode_base64(raw: bytes) -> str:
     return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
 
 
@@ -207,5 +207,5 @@ def _refuse_answer(why: str) -> ServiceError:
     return Problem(Failure.UNAUTHENTICATED, _WRONG)
 
 
-def _reason(answer: Mapping[str, Any]) -> str:
+def _extract_reason(answer: Mapping[str, Any]) -> str:
     return str(answer.get("error_description") or answer["error"])[:_TOLD]

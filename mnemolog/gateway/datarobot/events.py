@@ -53,7 +53,7 @@ async def append(call: Call) -> Response:
 
 async def append_batch(call: Call) -> Response:
     """Append up to 200 events with consecutive sequence ids. If one is refused, all are."""
-    events = take_each(NEW_EVENT, await _batch(call), "body", "events")
+    events = take_each(NEW_EVENT, await _parse_batch(call), "body", "events")
     target = await session_target(call)
     accepted = await call.send(commands.AppendEvents(target=target, parts=events), SESSION)
     return answer({"items": await _load_written_events(call, target, accepted)}, 201)
@@ -61,7 +61,7 @@ async def append_batch(call: Call) -> Response:
 
 async def update(call: Call) -> Response:
     """Change an event, if it still has the `createdAt` that the caller saw."""
-    sequence = _sequence(call)
+    sequence = _parse_sequence(call)
     fields: dict[str, Any] = {"sequenceId": sequence}
     token = parsing.get_last_value(parsing.query(call.request), "createdAt")
     if token is not None:
@@ -76,7 +76,7 @@ async def update(call: Call) -> Response:
 
 async def update_batch(call: Call) -> Response:
     """Change up to 200 events. If one change is refused, all are."""
-    items = await _batch(call)
+    items = await _parse_batch(call)
     changes = take_each(EVENT_CHANGE, items, "body", "events")
     seen: set[int] = set()
     for index, change in enumerate(changes):
@@ -93,7 +93,7 @@ async def update_batch(call: Call) -> Response:
 
 async def delete(call: Call) -> Response:
     """Hide an event. Its sequence id is not used again."""
-    session, sequence = await session_target(call), _sequence(call)
+    session, sequence = await session_target(call), _parse_sequence(call)
     target = commands.EventTarget(space=session.space, user=session.user, session=session.session, sequence=sequence)
     await call.send(commands.DeleteEvent(target=target), _EVENT)
     return answer_no_content()
@@ -129,14 +129,14 @@ def event_of(row: EventRow) -> dict[str, Any]:
     }
 
 
-def _sequence(call: Call) -> int:
+def _parse_sequence(call: Call) -> int:
     text: str = call.request.path_params["sequence"]
     if not (text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS):
         raise not_found_error(_EVENT)
     return int(text)
 
 
-async def _batch(call: Call) -> Sequence[Any]:
+async def _parse_batch(call: Call) -> Sequence[Any]:
     events = (await parsing.parse_body(call)).get("events")
     if not isinstance(events, list) or not 1 <= len(events) <= BATCH_LIMIT:
         message = f"must be a list of 1 to {BATCH_LIMIT} events"

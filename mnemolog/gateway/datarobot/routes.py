@@ -24,7 +24,7 @@ _KEY = Parameter("deduplicationKey", "the one with exactly this key", _TEXT)
 _HELLO = {"body": {"content": "Hello"}, "emitter": {"type": "user", "id": "ada"}, "type": "message"}
 
 
-def _batch(shape: Shape[Any]) -> dict[str, Any]:
+def _describe_batch(shape: Shape[Any]) -> dict[str, Any]:
     item = schema_of(shape)
     definitions = item.pop("$defs", {})
     events = {"type": "array", "items": item, "minItems": 1, "maxItems": BATCH_LIMIT}
@@ -232,7 +232,7 @@ DATAROBOT = (
         entrance="token",
         effect="write",
         status=201,
-        body=_batch(datarobot_events.NEW_EVENT),
+        body=_describe_batch(datarobot_events.NEW_EVENT),
         example={"events": [_HELLO]},
         answer="EventBatch",
         errors=(400, 404, 422),
@@ -246,7 +246,7 @@ DATAROBOT = (
         summary=f"Change up to {BATCH_LIMIT} events, or none",
         entrance="token",
         effect="write",
-        body=_batch(datarobot_events.EVENT_CHANGE),
+        body=_describe_batch(datarobot_events.EVENT_CHANGE),
         example={"events": [{"sequenceId": 0, "body": {"content": "Hello, Ada"}}]},
         answer="EventBatch",
         errors=(400, 404, 422),

@@ -81,7 +81,7 @@ async def update(call: Call) -> Response:
     """Change a session. Each change increases its version by one. A body without known fields changes nothing."""
     space, session = space_id(call), session_id(call)
     document = await parsing.parse_body(call)
-    version = _expected_version(call)
+    version = _parse_if_match(call)
     if not SESSION_CHANGE.fields(document):
         return await read(call)
     change = take(SESSION_CHANGE, document)
@@ -120,7 +120,7 @@ def session_of(row: SessionRow) -> dict[str, Any]:
     }
 
 
-def _expected_version(call: Call) -> int | None:
+def _parse_if_match(call: Call) -> int | None:
     """Return the version in `If-Match`, quoted or not; None if it is absent or `*`, which accept any version."""
     text = call.request.headers.get("if-match", "*").strip()
     if text == "*":

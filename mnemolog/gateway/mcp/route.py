@@ -60,7 +60,7 @@ async def answer_message(call: Call) -> Response:
     if retire not in {None, "true", "false"}:
         raise Problem(Reason.INVALID, "retire: must be true or false")
     try:
-        server = await asyncio.to_thread(_server, retire=retire == "true")  # the first call imports much
+        server = await asyncio.to_thread(_create_server, retire=retire == "true")  # the first call imports much
     except ModuleNotFoundError:
         raise Problem(Failure.AWAY, "this server has no MCP: pip install '.[mcp]' in its checkout") from None
     from mnemolog.gateway.mcp.tools import Connection
@@ -84,7 +84,7 @@ def _check_origin(call: Call) -> None:
 
 
 @cache
-def _server(*, retire: bool) -> MCPServer[Any]:
+def _create_server(*, retire: bool) -> MCPServer[Any]:
     from mnemolog.gateway.mcp import tools
 
     return tools.server(_find_connection, retire=retire)

@@ -118,7 +118,7 @@ Limit = Annotated[int, Field(ge=1, le=MAX_ITEMS)]
 
 def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bool = False) -> MCPServer[Any]:
     """Return a server with the tools. `find_caller` returns the connected caller; `retire` is instead of erasing."""
-    with _own_logging():
+    with _keep_logging():
         made: MCPServer[Any] = MCPServer(
             "mnemolog", title="Memory", instructions=_INSTRUCTIONS, version=read_version(), subscriptions=False
         )
@@ -199,7 +199,7 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
 
 
 @contextmanager
-def _own_logging() -> Iterator[None]:
+def _keep_logging() -> Iterator[None]:
     """Keep the library from configuring logging: `basicConfig` does nothing if there is a handler already.
 
     Its log would also contain each request, with the model's text.

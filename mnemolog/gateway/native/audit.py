@@ -61,7 +61,7 @@ Find = Callable[[Audits, OnProgress], Awaitable[Json]]
 
 async def show_history(call: Call) -> Response:
     """Return the changes to a stream, to an owner's streams, or by a command."""
-    question = _question(call)
+    question = _parse_question(call)
 
     async def find(audits: Audits, on_progress: OnProgress) -> Json:
         found = await audits.history(question, on_progress)
@@ -77,7 +77,7 @@ async def show_state(call: Call) -> Response:
     if as_of is None:
         message = "say as of when"
         raise invalid(message, "query", "asOf")
-    question = _question(call)
+    question = _parse_question(call)
 
     async def find(audits: Audits, on_progress: OnProgress) -> Json:
         found = await audits.state(question, as_of, on_progress)
@@ -112,15 +112,15 @@ async def show_usage(call: Call) -> Response:
         parsing.get_last_value(asked, "invokerID"),
         parsing.get_last_value(asked, "stream"),
         parsing.get_last_value(asked, "actor"),
-        _instant(asked, "since"),
-        _instant(asked, "before"),
+        _parse_time(asked, "since"),
+        _parse_time(asked, "before"),
     )
     total, records = await call.gateway.usage(wanted, USAGE_LIMIT if limit is None else limit)
     call.record_usage("audit", len(records), agent=wanted.agent, invoker=wanted.invoker, stream=wanted.stream)
     return answer({"records": [record.to_json() for record in records], "total": total})
 
 
-def _question(call: Call) -> AuditQuestion:
+def _parse_question(call: Call) -> AuditQuestion:
     asked = parsing.query(call.request)
     names = {"stream": "stream", "agentID": "agent", "invokerID": "invoker", "command": "command"}
     return AuditQuestion(
@@ -133,7 +133,7 @@ def _record_usage(call: Call, question: AuditQuestion, found: int) -> None:
     call.record_usage("audit", found, agent=question.agent, invoker=question.invoker, stream=stream)
 
 
-def _instant(asked: dict[str, list[str]], name: str) -> int | None:
+def _parse_time(asked: dict[str, list[str]], name: str) -> int | None:
     text = parsing.get_last_value(asked, name)
     try:
         return None if text is None else from_text(text)

@@ -43,8 +43,10 @@ _WAIT = re.compile(r'(?:^|[,;\s])wait(?:\s*=\s*"?([0-9]{1,6})"?)?\s*(?=$|[,;])',
 async def publish(call: Call) -> Response:
     """Publish one command or a batch."""
     batch = _is_batch(call)
-    documents = await _documents(call, batch=batch)
-    envelopes = [await _envelope(call, document, index if batch else None) for index, document in enumerate(documents)]
+    documents = await _parse_documents(call, batch=batch)
+    envelopes = [
+        await _make_envelope(call, document, index if batch else None) for index, document in enumerate(documents)
+    ]
     wait = _parse_preferred_wait(call)
     if wait:
         call.headers["preference-applied"] = f"wait={wait:g}"
@@ -57,7 +59,7 @@ async def publish(call: Call) -> Response:
             " were taken; send the same request again, with the same ids, which is safe"
         )
         raise Problem(Failure.LATE, detail) from None
-    receipts = [_receipt(*one) for one in zip(documents, envelopes, published, strict=True)]
+    receipts = [_format_receipt(*one) for one in zip(documents, envelopes, published, strict=True)]
     status = 200 if wait and all(one.outcome is not None for one in published) else 202
     return answer({"items": receipts} if batch else receipts[0], status)
 
@@ -73,7 +75,7 @@ def _is_batch(call: Call) -> bool:
     return given == cloud_event.BATCH
 
 
-async def _documents(call: Call, *, batch: bool) -> Sequence[Any]:
+async def _parse_documents(call: Call, *, batch: bool) -> Sequence[Any]:
     raw = await parsing.body(call.request, _BODY)
     call.context.request_bytes = len(raw)
     try:
@@ -89,7 +91,7 @@ async def _documents(call: Call, *, batch: bool) -> Sequence[Any]:
     return value
 
 
-async def _envelope(call: Call, document: Any, index: int | None) -> Envelope:
+async def _make_envelope(call: Call, document: Any, index: int | None) -> Envelope:
     """Return the checked command of an event. Raises Problem, which names the item of a batch."""
     try:
         return await _check_event(call, document)
@@ -146,7 +148,7 @@ def _parse_preferred_wait(call: Call) -> float:
     return most if found[1] is None else min(float(found[1]), most)
 
 
-def _receipt(document: Any, envelope: Envelope, published: PublishResult) -> dict[str, Any]:
+def _format_receipt(document: Any, envelope: Envelope, published: PublishResult) -> dict[str, Any]:
     found = {
         "id": document["id"],
         "command": envelope.id,

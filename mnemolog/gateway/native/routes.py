@@ -31,7 +31,7 @@ def make_operation(name: str, route: Route) -> Operation:
     signature = find_signature(name)
     in_path = {field for field in signature.request.model_fields if f"{{{field}}}" in route.path}
     schema = describe_request(signature.request, without=in_path)
-    fields = {field: _first_choice(one) for field, one in schema["properties"].items()}
+    fields = {field: _simplify_schema(one) for field, one in schema["properties"].items()}
 
     async def handle(call: Call) -> Response:
         # An argument counts wherever it is sent: ignoring one could widen a list or an erasure.
@@ -71,10 +71,10 @@ def make_operation(name: str, route: Route) -> Operation:
     )
 
 
-def _first_choice(schema: Schema) -> Schema:
+def _simplify_schema(schema: Schema) -> Schema:
     """Return the schema of a field in a query, where there is no null, and a number is text already."""
     rest = {key: value for key, value in schema.items() if key != "anyOf" and value is not None}
-    return _first_choice(schema["anyOf"][0]) | rest if "anyOf" in schema else rest
+    return _simplify_schema(schema["anyOf"][0]) | rest if "anyOf" in schema else rest
 
 
 def _make_parameter(name: str, schema: Schema) -> Parameter:

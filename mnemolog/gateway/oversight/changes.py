@@ -43,7 +43,7 @@ async def show_changes(call: Call) -> Response:
     if changes is None:
         raise Problem(Failure.AWAY, "this server cannot tell its changes")
     asked = parsing.query(call.request)
-    wanted = ChangeFilter(call.principal.tenant, _kinds(asked), _text(asked))
+    wanted = ChangeFilter(call.principal.tenant, _parse_kinds(asked), _parse_search_text(asked))
     before, after = parsing.get_last_value(asked, "before"), parsing.get_last_value(asked, "after")
     limit = parsing.parse_int(asked, "limit", least=1, most=MOST) or LIMIT
     if before is not None and after is not None:
@@ -54,7 +54,9 @@ async def show_changes(call: Call) -> Response:
             following = changes.follow(wanted, call.request.headers.get("last-event-id") or after, live=True)
             first = await anext(following)  # refuses an invalid cursor before anything is sent
             call.record_usage("audit", int(first.entry is not None))
-            return StreamingResponse(_events(following, first), media_type=EVENTS, headers={"x-accel-buffering": "no"})
+            return StreamingResponse(
+                _stream_events(following, first), media_type=EVENTS, headers={"x-accel-buffering": "no"}
+            )
         if after is not None:
             return answer(await _read_since(call, changes, wanted, after, limit))
         page = await changes.page(wanted, before, limit)
@@ -78,7 +80,7 @@ async def _read_since(call: Call, changes: Changes, wanted: ChangeFilter, after:
     return {"entries": entries, "next": None, "latest": after}
 
 
-async def _events(following: AsyncGenerator[FeedItem, None], told: FeedItem) -> AsyncIterator[bytes]:
+async def _stream_events(following: AsyncGenerator[FeedItem, None], told: FeedItem) -> AsyncIterator[bytes]:
     """Yield server-sent events, and comments during pauses to keep the connection open."""
     clock = asyncio.get_running_loop().time
     ends, said, at = clock() + LIVE, clock(), ""
@@ -101,7 +103,7 @@ async def _events(following: AsyncGenerator[FeedItem, None], told: FeedItem) -> 
             logger.warning("a feed of changes ends, to be asked for again: %s", error)
 
 
-def _kinds(asked: dict[str, list[str]]) -> frozenset[str]:
+def _parse_kinds(asked: dict[str, list[str]]) -> frozenset[str]:
     named = parsing.get_last_value(asked, "what")
     kinds = frozenset(named.split(",")) if named else frozenset()
     if strange := kinds - KINDS:
@@ -110,7 +112,7 @@ def _kinds(asked: dict[str, list[str]]) -> frozenset[str]:
     return kinds
 
 
-def _text(asked: dict[str, list[str]]) -> str:
+def _parse_search_text(asked: dict[str, list[str]]) -> str:
     text = (parsing.get_last_value(asked, "find") or "").strip()
     if len(text) > _LONGEST:
         message = f"must have {_LONGEST} characters at the most"

@@ -28,7 +28,7 @@ _WELL, _WATCH, _BROKEN = "well", "watch", "broken"
 
 async def show_overview(call: Call) -> Response:
     """Return the server's state, the amount of the tenant's data, and what the next sweep will delete."""
-    oversight, tenant, queries = _oversight(call), call.principal.tenant, call.ports.queries
+    oversight, tenant, queries = _require_oversight(call), call.principal.tenant, call.ports.queries
     reasons = await call.ports.ready()
     behind = call.ports.search.explain_lag()
     checks = [
@@ -56,7 +56,7 @@ async def show_erasures(call: Call) -> Response:
     asked = parsing.query(call.request)
     limit = parsing.parse_int(asked, "limit", least=1, most=MOST) or LIMIT
     before = parsing.get_last_value(asked, "before")
-    oversight, tenant = _oversight(call), call.principal.tenant
+    oversight, tenant = _require_oversight(call), call.principal.tenant
     try:
         page = await oversight.erasures(tenant, before, limit)
     except InvalidQuestion as error:
@@ -68,12 +68,16 @@ async def show_erasures(call: Call) -> Response:
 
 async def show_erasure(call: Call) -> Response:
     """Return the progress of an erasure."""
-    return _show_erasure(call, await _oversight(call).erasure(call.principal.tenant, call.request.path_params["id"]))
+    return _show_erasure(
+        call, await _require_oversight(call).erasure(call.principal.tenant, call.request.path_params["id"])
+    )
 
 
 async def show_receipt(call: Call) -> Response:
     """Return the signed proof of an erasure."""
-    return _show_erasure(call, await _oversight(call).receipt(call.principal.tenant, call.request.path_params["id"]))
+    return _show_erasure(
+        call, await _require_oversight(call).receipt(call.principal.tenant, call.request.path_params["id"])
+    )
 
 
 def _show_erasure(call: Call, found: Json | None) -> Response:
@@ -85,12 +89,12 @@ def _show_erasure(call: Call, found: Json | None) -> Response:
 
 async def show_principals(call: Call) -> Response:
     """List the credentials, with the actor names that they have in histories."""
-    found = await _oversight(call).principals(call.principal.tenant)
+    found = await _require_oversight(call).principals(call.principal.tenant)
     call.record_usage("audit", len(found))
     return answer({"items": found})
 
 
-def _oversight(call: Call) -> Oversight:
+def _require_oversight(call: Call) -> Oversight:
     if call.gateway.oversight is None:
         raise Problem(Failure.AWAY, "this server cannot tell this")
     return call.gateway.oversight

@@ -65,19 +65,19 @@ async def create_memory(call: Call) -> Response:
 
 async def read_memory(call: Call) -> Response:
     """Show a memory."""
-    return answer(memory_of(await call.services.memories.get_row(call.context, _id(call))))
+    return answer(memory_of(await call.services.memories.get_row(call.context, _unquote_id(call))))
 
 
 async def update_memory(call: Call) -> Response:
     """Replace a memory's text or metadata. It must exist."""
-    target = memory.MemoryTarget(memory=normalize_id(_id(call), _MEMORY))
+    target = memory.MemoryTarget(memory=normalize_id(_unquote_id(call), _MEMORY))
     change = take(MEMORY_CHANGE, await parsing.parse_body(call))
     return answer(memory_of(await call.services.memories.update_row(call.context, target, change)))
 
 
 async def delete_memory(call: Call) -> Response:
     """Erase a memory."""
-    await call.services.memories.delete(call.context, ExpectedEntry(id=_id(call)))
+    await call.services.memories.delete(call.context, ExpectedEntry(id=_unquote_id(call)))
     return answer_no_content()
 
 
@@ -113,12 +113,12 @@ async def create_message(call: Call) -> Response:
 
 async def read_message(call: Call) -> Response:
     """Show a message."""
-    return answer(message_of(await call.services.conversations.get_row(call.context, _id(call))))
+    return answer(message_of(await call.services.conversations.get_row(call.context, _unquote_id(call))))
 
 
 async def delete_message(call: Call) -> Response:
     """Erase a message."""
-    await call.services.conversations.delete_message(call.context, MessageId(id=_id(call)))
+    await call.services.conversations.delete_message(call.context, MessageId(id=_unquote_id(call)))
     return answer_no_content()
 
 
@@ -134,14 +134,14 @@ async def list_messages(call: Call) -> Response:
 
 async def read_retention(call: Call) -> Response:
     """Show the tenant's retention policy, which exists from the start."""
-    return answer(await _retention(call))
+    return answer(await _format_retention(call))
 
 
 async def update_retention(call: Call) -> Response:
     """Change the tenant's retention policy."""
     change = take(RETENTION, await parsing.parse_body(call))
     await call.send(policy.SetRetention(target=policy.Tenant(), parts=(change,)), "policy")
-    return answer(await _retention(call))
+    return answer(await _format_retention(call))
 
 
 # ---- rows on the wire ------------------------------------------------------------------------------------------------
@@ -178,12 +178,12 @@ def _render_list(items: list[dict[str, Any]], total: int | None = None) -> Respo
     return answer({"value": items} if total is None else {"@odata.count": total, "value": items})
 
 
-def _id(call: Call) -> str:
+def _unquote_id(call: Call) -> str:
     text: str = call.request.path_params["id"]
     return text[1:-1] if len(text) > 1 and text[0] == text[-1] == "'" else text
 
 
-async def _retention(call: Call) -> dict[str, Any]:
+async def _format_retention(call: Call) -> dict[str, Any]:
     row = await call.ports.queries.policy(call.principal.tenant)
     times = {"createTimestamp": row["created"], "updateTimestamp": row["updated"]}
     return {

@@ -60,7 +60,7 @@ def parse_listing(parameters: Mapping[str, list[str]], fields: Mapping[str, str]
 
 def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
     """Parse a filter. `fields` maps names in JSON to names in rows. Raises Problem."""
-    tokens = list(_tokens(text))
+    tokens = list(_tokenize(text))
     equal: dict[str, Any] = {}
     contains: list[Match] = []
     possible = True
@@ -89,7 +89,7 @@ def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
         at += 1
 
 
-def _tokens(text: str) -> Iterator[FilterToken]:
+def _tokenize(text: str) -> Iterator[FilterToken]:
     at = _skip(text, 0)
     while at < len(text):
         found = _TOKEN.match(text, at)

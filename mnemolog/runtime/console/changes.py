@@ -87,7 +87,7 @@ class LogChanges:
         places = find_page_start(ends, before)
         async with self._opened() as log:
             found, left = await newest_first(
-                log, self._store, wanted.tenant, places, limit, lambda at, some: self._readable(at, some, wanted)
+                log, self._store, wanted.tenant, places, limit, lambda at, some: self._select_readable(at, some, wanted)
             )
             entries = await _render_entries(log, [one.item for one in found])
         return ChangesPage(entries, cursor(left) if any(left) else None, cursor(ends))
@@ -110,7 +110,7 @@ class LogChanges:
                     while at[partition] < end:
                         some, read_until = await self._read_on(log, partition, wanted.tenant, at[partition], end)
                         looked = time.monotonic()
-                        found = await self._readable(partition, some, wanted, erasures=True)
+                        found = await self._select_readable(partition, some, wanted, erasures=True)
                         entries = await _render_entries(log, [one.item for one in found])
                         for one, entry in zip(found, entries, strict=True):
                             if time.monotonic() - looked > _FRESH:
@@ -136,7 +136,7 @@ class LogChanges:
         records = await read_at(log, partition, offsets)
         return records, (records[-1].offset if records else offsets[-1]) + 1
 
-    async def _readable(
+    async def _select_readable(
         self, partition: int, records: Sequence[FactRecord], wanted: ChangeFilter, *, erasures: bool = False
     ) -> Sequence[AtOffset[_FoundChange]]:
         """Return the wanted changes among these records, in order, with the content that can still be read.
@@ -146,8 +146,8 @@ class LogChanges:
         mine = [one for one in records if one.value is not None and one.headers.get("tenant") == wanted.tenant]
         facts = [decode_fact(one, linked=False) for one in mine if one.key != CONTROL_KEY]
         hiding = await erased_owners(self._store, [partition], wanted.tenant)  # before the rows, see there
-        rows = await self._rows(partition, wanted.tenant, facts)
-        owners = [_owner(fact, rows, hiding) for fact in facts]
+        rows = await self._read_rows(partition, wanted.tenant, facts)
+        owners = [_find_owner(fact, rows, hiding) for fact in facts]
         open_ = {(fact.stream, fact.version) for fact, owner in zip(facts, owners, strict=True) if owner is not None}
         told = [one for one in mine if (one.headers["stream"], int(one.headers["version"])) in open_]
         entries = {(one.stream, one.version): one for one in history(told) if one.erased is None}
@@ -160,16 +160,16 @@ class LogChanges:
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
-    async def _rows(self, partition: int, tenant: str, facts: Sequence[Fact]) -> Mapping[str, Row]:
+    async def _read_rows(self, partition: int, tenant: str, facts: Sequence[Fact]) -> Mapping[str, Row]:
         """Return the rows that these facts are about, and the memory spaces that contain them, by key."""
-        named = sorted({key for fact in facts for key in _keys(fact)})
+        named = sorted({key for fact in facts for key in _list_row_keys(fact)})
         found = dict(zip(named, await self._store.rows(partition, named), strict=True))
         above = sorted({keys.space(tenant, row["space"]) for row in found.values() if row and "space" in row})
         found |= dict(zip(above, await self._store.rows(partition, above), strict=True))
         return {key: row for key, row in found.items() if row is not None}
 
 
-def _keys(fact: Fact) -> Sequence[str]:
+def _list_row_keys(fact: Fact) -> Sequence[str]:
     """Return the keys of the rows that show whether a fact's content can be read."""
     kind, tenant, identifier = kind_of(fact.stream), fact.tenant, own_id(fact.stream)
     entry = fact.subject.partition("/")[2]
@@ -186,9 +186,9 @@ def _keys(fact: Fact) -> Sequence[str]:
             return ()
 
 
-def _owner(fact: Fact, rows: Mapping[str, Row], hiding: ErasedBelow) -> _Owner | None:
+def _find_owner(fact: Fact, rows: Mapping[str, Row], hiding: ErasedBelow) -> _Owner | None:
     """Return the owner of a fact, or `_NOBODY` if it has none; None if its content must not be shown."""
-    named = _keys(fact)
+    named = _list_row_keys(fact)
     if isinstance(fact.payload, Erased):
         return _NOBODY
     if isinstance(fact.payload, OwnerErased | PersonErasing) or any(

@@ -40,7 +40,9 @@ class Links:
             for old in self._folder.iterdir():
                 if self._read(old) is None:
                     old.unlink(missing_ok=True)
-            self._file(code).write_text(json.dumps({"tenant": tenant, "ends": self._clock() + _MINUTES * 60 * SECOND}))
+            self._locate_link(code).write_text(
+                json.dumps({"tenant": tenant, "ends": self._clock() + _MINUTES * 60 * SECOND})
+            )
         except OSError as error:
             message = f"no link can be made in {self._folder}: {error.strerror}"
             raise Unavailable(message) from error
@@ -48,7 +50,7 @@ class Links:
 
     def take(self, code: str) -> str | None:
         """Return the tenant of a code, and make the code invalid; None if it was not valid."""
-        file = self._file(code)
+        file = self._locate_link(code)
         tenant = self._read(file)
         try:
             file.unlink()
@@ -56,7 +58,7 @@ class Links:
             return None
         return tenant
 
-    def _file(self, code: str) -> Path:
+    def _locate_link(self, code: str) -> Path:
         return self._folder / hashlib.sha256(code.encode(errors="replace")).hexdigest()
 
     def _read(self, file: Path) -> str | None:

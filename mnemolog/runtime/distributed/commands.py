@@ -152,7 +152,7 @@ class KafkaCommands:
                     if wait:
                         await self._outcomes.wait_until_listening()
                     awaited = [listening.enter_context(self._outcomes.expect_outcome(one.id)) for one in envelopes]
-                    offsets = await self._all_appended(placed, [self._encode(one) for one in envelopes])
+                    offsets = await self._append_all(placed, [self._encode(one) for one in envelopes])
             except TimeoutError:
                 message = "the commands were not taken in time; sending them again with the same ids is safe"
                 raise Unavailable(message) from None
@@ -166,7 +166,7 @@ class KafkaCommands:
         if partition not in self._first_checkpoints:
             self._first_checkpoints[partition] = asyncio.create_task(self._visible.wait(partition, Position(0, 0)))
 
-    async def _all_appended(self, placed: Sequence[int], records: Sequence[CommandRecord]) -> Sequence[int]:
+    async def _append_all(self, placed: Sequence[int], records: Sequence[CommandRecord]) -> Sequence[int]:
         """Append records to their partitions, keeping their order; return their offsets."""
         offsets: dict[int, int] = {}
 

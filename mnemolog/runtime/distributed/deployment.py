@@ -73,13 +73,13 @@ class KafkaDeployment:
 
     def vectors(self) -> StoredVectors:
         """Open the collection on the Qdrant server, or the gateway's own index if no server is named."""
-        return self._vectors(beside=False)
+        return self._open_vectors(beside=False)
 
     def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:
         """Return a single index. On a Qdrant server, it includes the collections that migrations have left."""
-        return [partial(self._vectors, beside=True)]
+        return [partial(self._open_vectors, beside=True)]
 
-    def _vectors(self, *, beside: bool) -> StoredVectors:
+    def _open_vectors(self, *, beside: bool) -> StoredVectors:
         if not self._settings.qdrant:
             from mnemolog.projections.edge_index.dump import EdgeDump
 

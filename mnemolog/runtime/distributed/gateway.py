@@ -61,9 +61,12 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
     held = Connections(settings)
     held.signatory.ready()
     watch = Instrumentation(create_tracing("gateway"))
-    token_key = _token_key(settings, folder)
+    token_key = _load_token_key(settings, folder)
     try:
-        async with _index(settings, folder, watch) as index, _open_query_embedder(index.loading, settings) as asked:
+        async with (
+            _open_index(settings, folder, watch) as index,
+            _open_query_embedder(index.loading, settings) as asked,
+        ):
             models = index.loading
             search = ScopedSearch(
                 held.store,
@@ -129,7 +132,7 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
         watch.tracing.close()
 
 
-def _index(
+def _open_index(
     settings: Settings, folder: Folder, watch: Instrumentation
 ) -> AbstractAsyncContextManager[IndexThread | RemoteSearch]:
     """Return the index to search: the Qdrant server that the workers fill, or this gateway's own."""
@@ -179,7 +182,7 @@ async def _expect(log: Log, views: Store, partition: int) -> None:
         views.expect(partition, await log.end(partition))
 
 
-def _token_key(settings: Settings, folder: Folder) -> bytes:
+def _load_token_key(settings: Settings, folder: Folder) -> bytes:
     key = settings.shared_token_key()
     if key is None:
         _log.warning(

@@ -45,7 +45,7 @@ class UsageFollower:
     def __init__(self, settings: Settings, usage: KafkaUsage, pause: float = _PAUSE) -> None:
         """`usage` belongs to the caller, who closes it."""
         self._cluster = cluster(settings).for_followers()
-        self._places = FollowedOffsets(_file(settings))
+        self._places = FollowedOffsets(_locate_erasures_file(settings))
         self._usage = usage
         self._pause = pause
 
@@ -77,7 +77,7 @@ async def expire_commands(where: Cluster, store: Store, until: int) -> None:
     await delete_old(where, COMMANDS, until, {n: at.position.offset for n, at in enumerate(reached) if at})
 
 
-def _file(settings: Settings) -> Path:
+def _locate_erasures_file(settings: Settings) -> Path:
     return settings.data / f"{settings.topic_prefix}usage-erasures"
 
 

@@ -87,7 +87,7 @@ def run(settings: Settings, role: str) -> None:
     patience = PATIENCE + (settings.handover_seconds if sequences else 0)
     try:
         with _lock_snapshots(settings) if sequences else nullcontext():
-            host(f"mnemolog-{role}", hosted, _folder(settings.data / "faust"), patience)
+            host(f"mnemolog-{role}", hosted, _create_folder(settings.data / "faust"), patience)
     finally:
         watch.tracing.close()
 
@@ -114,7 +114,7 @@ async def _open_projection_work(
         await files.close()
 
 
-def _folder(path: Path) -> Path:
+def _create_folder(path: Path) -> Path:
     """Create a folder if necessary. Raises Unavailable if that fails."""
     try:
         path.mkdir(parents=True, exist_ok=True)

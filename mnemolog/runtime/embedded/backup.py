@@ -75,7 +75,7 @@ def create_backup(settings: Settings, target: Path) -> tuple[BackupManifest, int
         message = f"{target} is there already; name a new folder, or a new file that ends with {TAR}"
         raise Unavailable(message)
     try:
-        with _working_folder(target.with_name(f"{target.name}.part"), "*.part") as work, ProgressBar() as bar:
+        with _create_working_folder(target.with_name(f"{target.name}.part"), "*.part") as work, ProgressBar() as bar:
             manifest, erasures = _write_backup(source, work, bar.update)
             _move_into_place(work, target)
     except (OSError, sqlite3.OperationalError) as error:
@@ -100,7 +100,7 @@ def _move_into_place(work: Path, target: Path) -> None:
 
 
 @contextmanager
-def _working_folder(work: Path, like: str) -> Iterator[Path]:
+def _create_working_folder(work: Path, like: str) -> Iterator[Path]:
     """Provide a new working folder, and delete it at the end.
 
     After a kill, such a folder would stay, with a copy of all data. So older ones beside it are deleted, too, unless
@@ -199,7 +199,7 @@ def restore_backup(
         raise Unavailable(message)
     try:
         with (
-            _working_folder(target.with_name(f".{target.name}.restoring"), ".*.restoring") as work,
+            _create_working_folder(target.with_name(f".{target.name}.restoring"), ".*.restoring") as work,
             ProgressBar() as bar,
         ):
             manifest = _unpack_backup(backup, work, bar.update)

@@ -330,7 +330,7 @@ class LogLoop:
             self._folder.require_in_place()  # after the commit, before anybody hears of it
             done = True
             await self._usage_erasing.take(transaction.facts)
-            await self._project(self._sequencing.state.offset, quietly=not any(map(_of_memory, transaction.facts)))
+            await self._project(self._sequencing.state.offset, quietly=not any(map(_is_memory_fact, transaction.facts)))
             self._callers.answer(transaction.outcomes)
             rows = len(transaction.facts) + len(transaction.outcomes)
             self._folding.record_commit(rows, len(transaction.tombstones))
@@ -435,5 +435,5 @@ class LogLoop:
         await self.log.close()
 
 
-def _of_memory(fact: FactRecord) -> bool:
+def _is_memory_fact(fact: FactRecord) -> bool:
     return "/memory/" in fact.headers["stream"]

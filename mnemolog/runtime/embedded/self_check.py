@@ -148,7 +148,7 @@ async def _round(database: sqlite3.Connection) -> AsyncIterator[Found]:
     views, name = SqliteDump(database), ""
     while names := _list_next_streams(database, name):
         name = names[-1]
-        async for found in _streams(database, views, names):
+        async for found in _check_streams(database, views, names):
             yield found
     at = 0
     while rows := database.execute(
@@ -194,18 +194,18 @@ def _is_orphan(database: sqlite3.Connection, key: str) -> bool:
     return name is not None and not database.execute("SELECT 1 FROM facts WHERE stream = ?", (name,)).fetchone()
 
 
-async def _streams(database: sqlite3.Connection, views: SqliteDump, names: Sequence[str]) -> AsyncIterator[Found]:
+async def _check_streams(database: sqlite3.Connection, views: SqliteDump, names: Sequence[str]) -> AsyncIterator[Found]:
     """Read the facts of these streams, then compare their rows. Each step also reads new facts."""
     some = StreamSubset(project)
     limit = _STEP if len(names) == 1 else _ALL
-    while len(records := _facts(database, names, some.offset, limit)) == limit:
+    while len(records := _select_facts(database, names, some.offset, limit)) == limit:
         some.take(records)
         yield {}, []
     rows: Sequence[str] | None = None
     while rows is None or rows:
         await _begin(database, views)
         try:
-            some.take(_facts(database, names, some.offset, _ALL))
+            some.take(_select_facts(database, names, some.offset, _ALL))
             if rows is None:
                 some.finish()
                 rows = some.rows
@@ -216,7 +216,7 @@ async def _streams(database: sqlite3.Connection, views: SqliteDump, names: Seque
         yield some.of_views, some.of_log.said
 
 
-def _facts(database: sqlite3.Connection, names: Sequence[str], offset: int, limit: int) -> list[FactRecord]:
+def _select_facts(database: sqlite3.Connection, names: Sequence[str], offset: int, limit: int) -> list[FactRecord]:
     found = [row for name in names for row in database.execute(_FACTS, (name, offset, limit))]
     return [FactRecord(key, unpack_headers(text, key), value, at) for at, key, text, value in sorted(found)]
 

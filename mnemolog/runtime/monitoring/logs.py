@@ -41,7 +41,7 @@ def configure(level: str, form: str) -> None:
             handler.addFilter(_is_worth_logging)
             handler.addFilter(_RepeatFilter())
             if form == "text" and sys.stderr.isatty():
-                handler.addFilter(_not_printed)
+                handler.addFilter(_is_not_printed)
 
 
 def _is_worth_logging(record: logging.LogRecord) -> bool:
@@ -78,7 +78,7 @@ class _RepeatFilter(logging.Filter):
         return True
 
 
-def _not_printed(record: logging.LogRecord) -> bool:
+def _is_not_printed(record: logging.LogRecord) -> bool:
     """Leave out what is already printed on the same terminal, such as that the server has started."""
     return record.levelno > logging.INFO or not (record.name.startswith("uvicorn.") or hasattr(record, "printed"))
 

@@ -140,11 +140,11 @@ class Metrics:
 
     def record_response(self, method: str, route: str, status: int, seconds: float) -> None:
         """Count an HTTP request."""
-        counter, latency = self._of_route(method, route, status)
+        counter, latency = self._get_route_metrics(method, route, status)
         counter.inc()
         latency.observe(seconds)
 
-    def _of_route(self, method: str, route: str, status: int) -> tuple[Counter, Histogram]:
+    def _get_route_metrics(self, method: str, route: str, status: int) -> tuple[Counter, Histogram]:
         """Return the metrics of a route. Looking them up by their labels each time would take longer than counting."""
         known = self._routes.get((method, route, status))
         if known is None:
@@ -162,7 +162,7 @@ class Metrics:
             result = result_of(outcome)
             tally[kind, result] += 1
             if result == "rejected":
-                reasons[kind, _reason(outcome)] += 1
+                reasons[kind, _name_reason(outcome)] += 1
         for (kind, result), count in tally.items():
             self.commands.labels(kind, result).inc(count)
         for (kind, reason), count in reasons.items():
@@ -188,6 +188,6 @@ def result_of(outcome: OutcomeRecord) -> str:
     return "repeated" if is_repeat(outcome) else "accepted"
 
 
-def _reason(outcome: OutcomeRecord) -> str:
+def _name_reason(outcome: OutcomeRecord) -> str:
     result = decode_outcome(outcome).result
     return str(result.reason) if isinstance(result, Rejected) else UNKNOWN

@@ -152,7 +152,7 @@ class PartitionMetrics:
                 continue
             conditions = role.conditions()
             self._shares.labels(role.name).set(len(conditions))
-            gaps = await asyncio.gather(*(_gap(role, condition) for condition in conditions))
+            gaps = await asyncio.gather(*(_measure_gap(role, condition) for condition in conditions))
             for condition, gap in zip(conditions, gaps, strict=True):
                 at = (role.name, str(condition.partition))
                 self._working.labels(*at).set(not condition.trouble)
@@ -171,7 +171,7 @@ async def page(metrics: Metrics, roles: Sequence[MonitoredRole]) -> bytes:
     return generate_latest(standing.registry) + generate_latest(metrics.registry)
 
 
-async def _gap(role: MonitoredRole, condition: PartitionHealth) -> int | None:
+async def _measure_gap(role: MonitoredRole, condition: PartitionHealth) -> int | None:
     try:
         async with asyncio.timeout(_ASK_SECONDS):
             return await role.lag(condition)

@@ -143,7 +143,7 @@ def create_tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tr
         from opentelemetry.sdk.trace import TracerProvider
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
-        exporter = _exporter(wanted or "otlp", environment)
+        exporter = _create_exporter(wanted or "otlp", environment)
     except ImportError as error:
         message = f"the OTEL_* variables ask for traces, which need the extra `create_tracing`: {error}"
         raise BadConfiguration(message) from error
@@ -153,7 +153,7 @@ def create_tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tr
     return Otel(provider)
 
 
-def _exporter(wanted: str, environment: Mapping[str, str]) -> SpanExporter:
+def _create_exporter(wanted: str, environment: Mapping[str, str]) -> SpanExporter:
     if wanted == "console":
         import sys
 

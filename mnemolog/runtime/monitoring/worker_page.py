@@ -32,9 +32,9 @@ class Health:
         app = web.Application()
         app.add_routes(
             [
-                web.get("/health/live", self._live),
-                web.get("/health/ready", self._ready),
-                web.get("/metrics", self._metrics),
+                web.get("/health/live", self._answer_live),
+                web.get("/health/ready", self._answer_ready),
+                web.get("/metrics", self._answer_metrics),
             ]
         )
         runner = web.AppRunner(app, access_log=None)
@@ -49,12 +49,12 @@ class Health:
         """Stop serving."""
         self._stopping.set()
 
-    async def _live(self, request: web.Request) -> web.Response:
+    async def _answer_live(self, request: web.Request) -> web.Response:
         """Answer while the event loop works. If a role fails, the process ends, and this page with it."""
         del request
         return web.json_response({"status": "live"})
 
-    async def _ready(self, request: web.Request) -> web.Response:
+    async def _answer_ready(self, request: web.Request) -> web.Response:
         """Return the state of each role and partition; 503 if one does not work, or a role has not joined its group.
 
         A role without partitions is a spare, which is no failure.
@@ -69,7 +69,7 @@ class Health:
         }
         return web.json_response({"status": "ready" if ready else "not ready", **shown}, status=200 if ready else 503)
 
-    async def _metrics(self, request: web.Request) -> web.Response:
+    async def _answer_metrics(self, request: web.Request) -> web.Response:
         """Return the metrics in Prometheus' text format, if the request has the token for them."""
         if not has_metrics_token(self._token, request.headers.get("Authorization", "")):
             message = "send 'Authorization: Bearer …' with the token that MNEMOLOG_METRICS_TOKEN names\n"

@@ -81,20 +81,20 @@ def _find_unerased(found: ReturnedData) -> set[ErasureRecord]:
 async def _propose(held: Operator, things: Sequence[ErasureRecord], on_progress: OnProgress) -> None:
     for first in range(0, len(things), _BATCH):
         some = things[first : first + _BATCH]
-        await held.propose([envelope for thing in some for envelope in _proposals(thing)])
+        await held.propose([envelope for thing in some for envelope in _make_proposals(thing)])
         on_progress("forgetting again", first + len(some), len(things))
 
 
-def _proposals(thing: ErasureRecord) -> Iterator[Envelope]:
+def _make_proposals(thing: ErasureRecord) -> Iterator[Envelope]:
     tenant = tenant_of(thing.stream)
-    for nth, command in enumerate(_commands(thing)):
+    for nth, command in enumerate(_make_commands(thing)):
         name = proposal_id("restore", thing.how, thing.stream, thing.subject, str(nth))
         slot = slot_of_command(tenant, name, command)
         if slot is not None:
             yield Envelope(name, tenant, ACTOR, slot, secrets.token_bytes(32), command)
 
 
-def _commands(thing: ErasureRecord) -> Iterator[Command]:
+def _make_commands(thing: ErasureRecord) -> Iterator[Command]:
     identifier = own_id(thing.stream)
     entry = None if thing.subject == identifier else thing.subject
     match thing.how, kind_of(thing.stream):

@@ -81,7 +81,7 @@ class Inspector:
         """
         partitions, slot = self.deployment.partitions, AuditSubject(stream=named).slot
         if slot is None:
-            raise _unknown_stream(named)
+            raise _make_unknown_stream_error(named)
         home = partition_of(slot, partitions)
         scan = await self._read("", [slot], lambda log: _scan_stream(log, home, named, event, tenant))
         found, commands = _make_footprint(scan, home), None
@@ -143,7 +143,7 @@ class Inspector:
 async def _scan_stream(log: Facts, partition: int, named: str, event: int | None, tenant: str | None) -> Scan:
     records = await collect_records(log, [partition], AuditSubject(stream=named).wants)
     if not records or tenant not in {None, records[0].headers["tenant"]}:
-        raise _unknown_stream(named)
+        raise _make_unknown_stream_error(named)
     stream, entry = records[0].headers["stream"], None
     if event is not None:
         entry = session.entry(event)
@@ -176,5 +176,5 @@ def _find_slot(thing: str) -> int | None:
     return None if identifier is None else slot_in(identifier)
 
 
-def _unknown_stream(named: str) -> NothingErased:
+def _make_unknown_stream_error(named: str) -> NothingErased:
     return NothingErased(f"the log knows of no stream {named}")

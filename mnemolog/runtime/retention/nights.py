@@ -38,8 +38,8 @@ class NightlyReport:
         said = {
             "night": to_text(night),
             "ended": to_text(now),
-            "deleted": _rows(report.done),
-            "kept": _rows(report.refused),
+            "deleted": _make_rows(report.done),
+            "kept": _make_rows(report.refused),
             "before": _hash(lines[-1]) if lines else _FIRST,
         }
         line = json.dumps(said).encode() + b"\n"
@@ -50,7 +50,7 @@ class NightlyReport:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self._path))
 
 
-def _rows(counts: dict[tuple[str, str], int]) -> list[dict[str, Any]]:
+def _make_rows(counts: dict[tuple[str, str], int]) -> list[dict[str, Any]]:
     return [{"tenant": tenant, "category": what, "count": n} for (tenant, what), n in sorted(counts.items())]
 
 

@@ -66,7 +66,7 @@ def vectors(folder: Path) -> WaitingPlace:
     """Return a check whether the vector engine's log may contain erased vectors, which is marked in its folder."""
 
     async def check() -> NotPurged:
-        soiled = _dirty_marks(folder)
+        soiled = _list_mark_times(folder)
         return NotPurged(VECTORS, len(soiled), min(soiled, default=None))
 
     return check
@@ -90,7 +90,7 @@ async def show(metrics: Metrics, places: Sequence[WaitingPlace], now: Callable[[
         metrics.not_gone_age.labels(found.place).set(found.age(now()))
 
 
-def _dirty_marks(folder: Path) -> list[int]:
+def _list_mark_times(folder: Path) -> list[int]:
     """Return the time (µs) of each mark. Marks and folders may disappear at any moment, which `rglob` fails on."""
     found = []
     for parent, _, _ in os.walk(folder):

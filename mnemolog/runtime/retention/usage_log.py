@@ -166,9 +166,9 @@ class UsageReader:
 
     async def uses(self) -> Sequence[LastUse]:
         """Return when each credential was last used."""
-        return await asyncio.to_thread(lambda: asyncio.run(self._uses()))
+        return await asyncio.to_thread(lambda: asyncio.run(self._read_uses()))
 
-    async def _uses(self) -> Sequence[LastUse]:
+    async def _read_uses(self) -> Sequence[LastUse]:
         async with self._opened() as usage:
             return await usage.uses()
 

@@ -57,7 +57,7 @@ class EndpointEmbedder:
         self._client = create_client(url, timeout=_TIMEOUT)
         weakref.finalize(self, self._client.close)
         try:
-            self.dimension = len(self._request([_PROBE])[0])
+            self.dimension = len(self._request_vectors([_PROBE])[0])
         except _StatusError as error:
             if error.status in _AWAY:
                 raise
@@ -69,25 +69,25 @@ class EndpointEmbedder:
         parts = {text: _split_evenly(text, -(-len(text) // _LONGEST)) for text in texts}
         windows = [window for its in parts.values() for window in its]
         rows = iter([row for at in range(0, len(windows), _BATCH) for row in self._embed(windows[at : at + _BATCH])])
-        vectors = {text: _average(list(islice(rows, len(its)))) for text, its in parts.items()}
+        vectors = {text: _average_vectors(list(islice(rows, len(its)))) for text, its in parts.items()}
         return cast("Sequence[Sequence[float]]", [vectors[text] for text in texts])
 
     def _embed(self, windows: list[str], *, last_try: bool = False) -> list[Matrix]:
         try:
-            return self._request(windows)
+            return self._request_vectors(windows)
         except _StatusError as error:
             if error.status not in _MAYBE_TOO_LONG:
                 raise
-            self._request([_PROBE])  # raises if the fault is not with these texts
+            self._request_vectors([_PROBE])  # raises if the fault is not with these texts
             if last_try:
                 raise ValueError(str(error)) from None
         if len(windows) > 1:
             return [row for window in windows for row in self._embed([window])]
         if len(windows[0]) <= _SHORTEST:
             return self._embed(windows, last_try=True)
-        return [_average(self._embed(_split_evenly(windows[0], 2)))]
+        return [_average_vectors(self._embed(_split_evenly(windows[0], 2)))]
 
-    def _request(self, texts: list[str]) -> list[Matrix]:
+    def _request_vectors(self, texts: list[str]) -> list[Matrix]:
         body = {"model": self.model.removeprefix(API_PREFIX), "input": texts, "encoding_format": "float"}
         try:
             response = self._client.post(self._url, json=body, headers=self._headers)
@@ -113,5 +113,5 @@ def _split_evenly(text: str, count: int) -> list[str]:
     return [text[len(text) * n // count : len(text) * (n + 1) // count] for n in range(count)] or [" "]
 
 
-def _average(rows: list[Matrix]) -> Matrix:
+def _average_vectors(rows: list[Matrix]) -> Matrix:
     return normalise_vector(np.mean(rows, axis=0))

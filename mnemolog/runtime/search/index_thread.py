@@ -231,7 +231,7 @@ class IndexThread:
     async def _follow(self, log: Log, store: Store, condition: PartitionHealth) -> None:
         partition = condition.partition
         indexed = partial(self._watch.record_batch, "vectors", condition)
-        room = EmbeddingBudget(texts=self._texts)
+        room = EmbeddingBudget(texts=self._count_allowed_texts)
         indexer = Indexer(log, store, self.loading, self.loading, partition, room, indexed=indexed)
         failed = 0
         while not self._stopping.is_set():
@@ -247,7 +247,7 @@ class IndexThread:
             if not indexer.behind:
                 await self._wait_for_more(partition, indexer.offset + 1, found=read > 0)
 
-    def _texts(self) -> int:
+    def _count_allowed_texts(self) -> int:
         """Return how many texts may be embedded now: none while stopping, fewer if users have written since."""
         if self._stopping.is_set():
             return 0

@@ -203,7 +203,7 @@ class LazyIndex:
 
     def open(self) -> None:
         """Open the index. Raises Unavailable if another process has it open."""
-        self._vectors = self._opened(self._model())
+        self._vectors = self._opened(self._require_model())
         _log.info("search is ready", extra={"printed": True})
 
     @property
@@ -217,21 +217,21 @@ class LazyIndex:
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
         """Return the vectors of texts. Raises Unready while the model is being loaded."""
-        return self._model().embed(texts)
+        return self._require_model().embed(texts)
 
     def encode_in_steps(self, texts: Sequence[str]) -> Steps:
         """Encode texts, with pauses if the model supports them. Raises Unready while it is being loaded."""
-        return (yield from encode_in_steps(self._model(), texts))
+        return (yield from encode_in_steps(self._require_model(), texts))
 
     @property
     def model(self) -> str:
         """The model's name and revision."""
-        return self._model().model
+        return self._require_model().model
 
     @property
     def dimension(self) -> int:
         """The length of every vector."""
-        return self._model().dimension
+        return self._require_model().dimension
 
     async def purge(self, gone: Sequence[str]) -> bool:
         """Remove memories from a folder's index and from its files; return False if it is not open."""
@@ -249,11 +249,11 @@ class LazyIndex:
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
     ) -> Sequence[VectorHit]:
         """Search. Raises Unready while the index is being opened."""
-        return await self._index().search(scope, vector, top, among)
+        return await self._require_index().search(scope, vector, top, among)
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index."""
-        return await self._index().checkpoint(partition)
+        return await self._require_index().checkpoint(partition)
 
     async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
         """Change the index."""
@@ -262,26 +262,26 @@ class LazyIndex:
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point."""
-        return await self._index().find_stored(identifiers)
+        return await self._require_index().find_stored(identifiers)
 
     async def count(self) -> int:
         """Return how many points are stored."""
-        return await self._index().count()
+        return await self._require_index().count()
 
     async def close(self) -> None:
         """Close the index, if it is open."""
         await self._close()
 
-    def _model(self) -> Embedder:
+    def _require_model(self) -> Embedder:
         if self._embedder is None:
             waiting = self._waiting or "the embedding model is still being loaded; try again shortly"
             raise Unready(_TOLD if self.failed else waiting)
         return self._embedder
 
-    def _index(self) -> Vectors:
+    def _require_index(self) -> Vectors:
         vectors = self._vectors
         if vectors is None:
-            self._model()
+            self._require_model()
             message = _TOLD if self.failed else "the vector index is being opened; try again shortly"
             raise Unready(message)
         return vectors
@@ -290,7 +290,7 @@ class LazyIndex:
     async def _guard_change(self) -> AsyncIterator[Vectors]:
         """Provide the index for a change. If its engine fails, close it."""
         try:
-            yield self._index()
+            yield self._require_index()
         except (Unavailable, ValueError):  # a refused change, so the index is still good
             raise
         except BaseException:

@@ -56,14 +56,14 @@ _LEAST = {
 
 def complaints(settings: Settings) -> Iterator[str]:
     """Yield a sentence for each mistake."""
-    yield from _values(settings)
+    yield from _check_values(settings)
     yield from _check_combinations(settings)
-    yield from _issuer(settings)
-    yield from _extraction(settings)
-    yield from _connections(settings)
+    yield from _check_issuer(settings)
+    yield from _check_extraction(settings)
+    yield from _check_connections(settings)
 
 
-def _values(settings: Settings) -> Iterator[str]:
+def _check_values(settings: Settings) -> Iterator[str]:
     """Check the values of single settings."""
     for name, choices in _CHOICES.items():
         if (value := getattr(settings, name)) not in choices:
@@ -159,7 +159,7 @@ def _check_combinations(settings: Settings) -> Iterator[str]:
         )
 
 
-def _issuer(settings: Settings) -> Iterator[str]:
+def _check_issuer(settings: Settings) -> Iterator[str]:
     """Check the settings about the OIDC issuer."""
     if settings.oidc_issuer and not settings.oidc_audience:
         yield "MNEMOLOG_OIDC_ISSUER needs MNEMOLOG_OIDC_AUDIENCE, or a token for any other service would open this one"
@@ -190,7 +190,7 @@ def _issuer(settings: Settings) -> Iterator[str]:
         yield "MNEMOLOG_NO_AUTH and MNEMOLOG_OIDC_ISSUER contradict each other: give one of them"
 
 
-def _extraction(settings: Settings) -> Iterator[str]:
+def _check_extraction(settings: Settings) -> Iterator[str]:
     """Check the settings about the extraction of memories."""
     if settings.embed_url and not _is_url(settings.embed_url, "http", "https"):
         yield "MNEMOLOG_EMBED_URL must be a URL like http://127.0.0.1:11434/v1"
@@ -205,7 +205,7 @@ def _extraction(settings: Settings) -> Iterator[str]:
             yield f"{variable(name)} is set, but MNEMOLOG_EXTRACT_URL names no server"
 
 
-def _connections(settings: Settings) -> Iterator[str]:
+def _check_connections(settings: Settings) -> Iterator[str]:
     """Check the settings for connections, and the files that they name."""
     if settings.kafka_sasl and not (settings.kafka_user and settings.kafka_password):
         yield "MNEMOLOG_KAFKA_SASL needs MNEMOLOG_KAFKA_USER and MNEMOLOG_KAFKA_PASSWORD: who logs in, and how"

@@ -126,13 +126,13 @@ def _read(source: str, raw: Any, default: object, *, secret: bool) -> Any:
             case bool():
                 return raw if isinstance(raw, bool) else _BOOLEANS[raw.lower()]
             case int():
-                return int(_of_type(raw, int, str))
+                return int(_require_type(raw, int, str))
             case float():
-                return float(_of_type(raw, int, float, str))
+                return float(_require_type(raw, int, float, str))
             case Path():
                 return expand_home(raw)
             case _:
-                text = _of_type(raw, str)
+                text = _require_type(raw, str)
                 return text if secret or not text.startswith("~/") else str(expand_home(text))
     except (ValueError, KeyError, AttributeError, TypeError):
         message = f"{source} must be {kind(default)}, not {'what it is' if secret else repr(raw)}"
@@ -147,7 +147,7 @@ def expand_home(path: str | Path) -> Path:
         return Path(path)
 
 
-def _of_type(raw: Any, *kinds: type) -> Any:
+def _require_type(raw: Any, *kinds: type) -> Any:
     """Return a value if it has one of these types. Raises TypeError: neither `true` nor 80.5 is a port."""
     if type(raw) not in kinds:
         raise TypeError

@@ -59,18 +59,20 @@ def mask_secrets(settings: Settings) -> Mapping[str, object]:
 
 def reference() -> str:
     """Return the page of all settings: name, type, default, meaning."""
-    rows = [
-        f"| `{PREFIX}{f.name.upper()}` | {_type(f.name, f.default)} | {_default(f.default)} | {MEANINGS[f.name]} |"
-        for f in fields(Settings)
-    ]
+    rows = [_format_row(field.name, field.default) for field in fields(Settings)]
     table = "\n".join(["| Variable | Type | Default | Meaning |", "|---|---|---|---|", *rows])
     return f"{_HEAD}\n{table}\n"
 
 
-def _type(name: str, default: object) -> str:
+def _format_row(name: str, default: object) -> str:
+    cells = f"`{PREFIX}{name.upper()}`", _format_type(name, default), _format_default(default), MEANINGS[name]
+    return f"| {' | '.join(cells)} |"
+
+
+def _format_type(name: str, default: object) -> str:
     return "secret" if name in SECRETS else kind(default).removeprefix("a ")
 
 
-def _default(default: object) -> str:
+def _format_default(default: object) -> str:
     text = str(default).lower() if isinstance(default, bool) else str(default)
     return f"`{text}`" if text else "none"

@@ -29,7 +29,7 @@ def kafka_options(settings: Settings) -> dict[str, Any]:
             "sasl_plain_password": settings.kafka_password,
         }
     if options:
-        options["security_protocol"] = f"{'SASL_' if settings.kafka_sasl else ''}{_layer(settings)}"
+        options["security_protocol"] = f"{'SASL_' if settings.kafka_sasl else ''}{_name_security_layer(settings)}"
     return options
 
 
@@ -75,7 +75,7 @@ def tls(settings: Settings, server: str) -> ssl.SSLContext:
     return context
 
 
-def _layer(settings: Settings) -> str:
+def _name_security_layer(settings: Settings) -> str:
     return "SSL" if settings.kafka_tls else "PLAINTEXT"
 
 

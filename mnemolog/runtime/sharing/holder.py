@@ -97,14 +97,14 @@ class Dispatcher:
 
     async def _complete(self, call: Call, pending: Future[Reply]) -> None:
         try:
-            pending.set_result(await self._answer(call))
+            pending.set_result(await self._answer_call(call))
         except Exception as error:  # noqa: BLE001 -- of the holder's own operations; the caller raises it
             pending.set_result(Reply(HTTPStatus.INTERNAL_SERVER_ERROR, str(error).encode()))
         finally:
             if not pending.done():
                 pending.set_exception(HolderGone())
 
-    async def _answer(self, call: Call) -> Reply:
+    async def _answer_call(self, call: Call) -> Reply:
         if call.operation == RESOLVE_TENANT:
             return Reply(HTTPStatus.OK, (call.tenant or choose_tenant(self._folder)).encode())
         if call.operation == FINISH_ERASURES:

@@ -97,14 +97,14 @@ def test_a_change_of_what_has_changed_is_refused(
     """Between reading and writing somebody else has written."""
     with Memory(tmp_path / "data") as memory:
         inner = tool._tool
-        read = inner._file
+        read = inner._find_file
 
         async def late(path: str) -> object:
             found = await read(path)
             memory.add("Ann likes coffee.", user="ann", key=TEA)
             return found
 
-        monkeypatch.setattr(inner, "_file", late)
+        monkeypatch.setattr(inner, "_find_file", late)
         with pytest.raises(ToolError, match="meanwhile"):
             tool.call({"command": "insert", "path": TEA, "insert_line": 0, "insert_text": "x"})
         assert [one.text for one in memory.list(user="ann")] == ["Ann likes coffee."]

@@ -76,7 +76,7 @@ def test_a_credential_that_is_revoked_while_it_is_read_is_not_kept(
     opened: Opened, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The request under way may still pass; the next one does not."""
-    read = opened.store._page
+    read = opened.store._read_page
 
     async def interrupted(*asked: Any) -> Any:
         found = await read(*asked)
@@ -84,7 +84,7 @@ def test_a_credential_that_is_revoked_while_it_is_read_is_not_kept(
         await asyncio.to_thread(opened.apply, Drop(KEY))
         return found
 
-    monkeypatch.setattr(opened.store, "_page", interrupted)
+    monkeypatch.setattr(opened.store, "_read_page", interrupted)
     assert opened.page() == [(1, KEY, {"id": "t-1"})]
     assert opened.page() == []
 

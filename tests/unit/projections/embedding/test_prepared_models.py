@@ -173,7 +173,7 @@ def test_a_model_whose_export_gives_other_vectors_is_refused(tmp_path: Path, mon
         prepare("acme/mini", tmp_path)
     assert "other vectors" in str(refusal("acme/mini", tmp_path))
     assert not [path for path in tmp_path.iterdir() if path.is_dir()]
-    monkeypatch.setattr(prepared_models, "_versions", lambda: {"torch": "another"})
+    monkeypatch.setattr(prepared_models, "_read_versions", lambda: {"torch": "another"})
     assert refusal("acme/mini", tmp_path) is None
 
 

@@ -50,14 +50,18 @@ def test_one_core_is_left_to_writers_while_they_write(
     projected = Watermark()
     some = IndexThread(never, LazyIndex(never, never), projected=projected)
     projected.advance(7)
-    assert [some._texts(), some._texts(), some._texts()] == [beside_writers, alone, alone]
+    assert [some._count_allowed_texts(), some._count_allowed_texts(), some._count_allowed_texts()] == [
+        beside_writers,
+        alone,
+        alone,
+    ]
     projected.advance(9)
-    assert [some._texts(), some._texts()] == [beside_writers, alone]
+    assert [some._count_allowed_texts(), some._count_allowed_texts()] == [beside_writers, alone]
 
 
 def test_where_nobody_writes_in_this_process_all_cores_index() -> None:
     """A gateway beside workers has only its index to fill."""
-    assert IndexThread(never, LazyIndex(never, never))._texts() == 2 * LOT * cores()
+    assert IndexThread(never, LazyIndex(never, never))._count_allowed_texts() == 2 * LOT * cores()
 
 
 def test_an_index_that_stays_behind_is_told_of_until_it_has_caught_up(
