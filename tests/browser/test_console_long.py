@@ -116,6 +116,7 @@ def test_a_memory_is_erased_and_whoever_asks_later_gets_the_proof(browser: Chrom
     assert opened.troubles() == []
 
 
+@pytest.mark.timeout(900)  # 100 s on two idle cores
 def test_ten_thousand_people_and_a_burst(browser: Chromium, small: House) -> None:
     """Ten thousand people are listed, and the live log misses none of a thousand new facts."""
     agent = small.agent("support-bot")
