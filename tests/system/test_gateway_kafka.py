@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import io
 import json
@@ -16,12 +17,18 @@ import httpx
 import pytest
 
 from mnemolog.cli.main import main
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.runtime.distributed.connection import Connections
 from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.runtime.settings.loading import load
 from mnemolog.workers.log.kafka_cluster import Cluster
+from tests import wishes
 from tests.brokers import Kafka
 from tests.servers_redis import RedisServer
 from tests.system.gateways import Workers, gateway, surround
 from tests.system.reading import write
+from tests.system.sequencers import envelope, story
+from tests.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 
@@ -94,13 +101,12 @@ def caller(deployment: Deployment, tenant: str) -> Iterator[Caller]:
 
 
 def test_a_flushed_redis_is_refused_until_it_is_refilled(deployment: Deployment, caller: Caller) -> None:
-    """503 on /v1, 500 on /api/v2, not ready; never an empty list. Then everything is back.
-
-    This comes first, so that the other gateway has read nothing since it started on empty topics.
-    """
+    """503 on /v1, 500 on /api/v2, not ready; never an empty list. Then everything is back."""
     kept = [caller.add(f"kept {number}").json()["id"] for number in range(5)]
     token = deployment.operate("tokens", "create", "--tenant", "t", "--user", "u")["token"]
     headers = {"Authorization": f"Token {token}"}
+    for client in (caller.one, caller.other):
+        assert len(client.get("/v1/memories").json()["value"]) == len(kept)
     deployment.workers.pause()
     try:
         deployment.redis.flush()
@@ -116,6 +122,23 @@ def test_a_flushed_redis_is_refused_until_it_is_refilled(deployment: Deployment,
     deployment.ready()
     for client in (caller.one, caller.other):
         assert _list_when_refilled(client) == kept
+
+
+@story
+async def test_the_loss_of_a_partition_is_noticed_that_was_empty_and_never_asked_for(kafka, monkeypatch):
+    """A gateway hears the outcome of another's first write there, and then looks at the checkpoint by itself."""
+    cluster, redis = await asyncio.to_thread(kafka.topics, 1), RedisServer()
+    surround(monkeypatch, cluster, redis.url)
+    async with contextlib.AsyncExitStack() as stack:
+        stack.callback(redis.remove)
+        idle, writer = [await stack.enter_async_context(Connections(load({}))) for _ in range(2)]
+        await idle.commands._outcomes.wait_until_listening()
+        with Workers(cluster, redis.url):
+            await writer.commands.submit(envelope(wishes.add_memory()))
+        await asyncio.to_thread(until, lambda: idle.store._seen[0] > 0)
+        redis.flush()
+        with pytest.raises(Unavailable, match="being refilled"):
+            await idle.store.count(0, "any")
 
 
 def test_what_one_gateway_acknowledged_the_other_reads_lists_counts_and_finds_at_once(caller: Caller) -> None:
