@@ -5,11 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from mnemolog.version import __version__
+
 if TYPE_CHECKING:
     from mnemolog.client import AsyncMemory, Memory
     from mnemolog.producers import Publisher
 
-__all__ = ["AsyncMemory", "Memory", "Publisher"]
+__all__ = ["AsyncMemory", "Memory", "Publisher", "__version__"]
 
 # In a checkout, links lead to the three packages beside this one. A clone on Windows or an sdist has no links.
 if not Path(__file__).with_name("workers").is_dir():

@@ -1,15 +1,10 @@
-"""The version of this package."""
+"""The version of this package. The build reads it from here."""
 
 from __future__ import annotations
 
-from functools import cache
-from importlib.metadata import PackageNotFoundError, version
+__version__ = "0.2.0"
 
 
-@cache
 def read_version() -> str:
-    """Return the installed version; "0" in a checkout that is not installed."""
-    try:
-        return version("mnemolog")
-    except PackageNotFoundError:
-        return "0"
+    """Return the version of this package."""
+    return __version__

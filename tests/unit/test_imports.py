@@ -30,7 +30,7 @@ BESIDE = {"producers", "projections", "workers"}
 
 # Which modules of ours a package may name, itself included. `mnemolog` is its own `__init__`.
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
-    "mnemolog": ("mnemolog.client", "mnemolog.producers"),
+    "mnemolog": ("mnemolog.client", "mnemolog.producers", "mnemolog.version"),
     "mnemolog.api": (),
     "mnemolog.version": (),
     "mnemolog.client": (

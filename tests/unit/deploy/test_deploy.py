@@ -17,6 +17,7 @@ import certifi
 import pytest
 import yaml
 
+from mnemolog import __version__
 from mnemolog.cli.main import parser
 from mnemolog.gateway.app import operations
 from mnemolog.runtime.monitoring.metrics import Metrics
@@ -30,7 +31,6 @@ ROOT = Path(__file__).parents[3]
 DEPLOY = ROOT / "deploy"
 BASE = DEPLOY / "kubernetes" / "base"
 ROLES = ("router", "sequencer", "projector", "vectors", "retention", "extraction")
-VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
 HEALTH_PORT = "8081"
 PORT = Settings().port
 KEY = "/signing/token-key"
@@ -144,8 +144,8 @@ def test_images_are_pinned() -> None:
         assert re.fullmatch(r"[a-z/]+:v?\d+(\.\d+)+(-[a-z]+)?", image), name
     assert (images["kafka"], images["redis"], images["qdrant"]) == (KAFKA_IMAGE, REDIS_IMAGE, QDRANT_IMAGE)
     ours = {*(one["image"] for one in OURS.values()), *(p["spec"]["containers"][0]["image"] for p in PODS.values())}
-    assert ours == {f"mnemolog:{VERSION}-light", f"mnemolog:{VERSION}-demo"}
-    assert [image["newTag"] for image in OVERLAY["images"]] == [f"{VERSION}-light"]
+    assert ours == {f"mnemolog:{__version__}-light", f"mnemolog:{__version__}-demo"}
+    assert [image["newTag"] for image in OVERLAY["images"]] == [f"{__version__}-light"]
     (python,) = re.findall(r"PYTHON_IMAGE=(.*)", (DEPLOY / "Dockerfile").read_text("utf-8"))
     assert re.fullmatch(r"python:3\.\d+\.\d+-slim-[a-z]+", python)
 
