@@ -1,0 +1,77 @@
+"""Tell what a message says from the machinery around it. Only speech is recalled or learned."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+_SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
+# A block that was cut off ends at the next empty line: a context has none.
+_RECALLED = re.compile(
+    r"<recalled(?: [^<>]*)?>[^<]*</recalled>|<recalled note=[^<>]*>.*?(?:\n\n|</recalled>|\Z)", re.DOTALL
+)
+_THOUGHT_TAG = re.compile(r"<(/?)(?:think|thinking|thought|reasoning)>", re.IGNORECASE)
+_PLACEHOLDER = re.compile(
+    r"\[(?:message|reasoning|(?:input_)?(?:image|audio|file)|photo|video|attachment)(?: #?\d+)?\]", re.IGNORECASE
+)
+
+
+def extract_speech(row: Mapping[str, Any]) -> str:
+    """Return what a person or an assistant said in a message's row, or "" if the message is no speech.
+
+    Left out are other roles, tool calls, reasoning, placeholders for pictures, and contexts that a caller has put in.
+    """
+    if row["role"] not in _SPEAKING_ROLES or _is_machinery(row.get("metadata")):
+        return ""
+    return strip_machinery(row["content"], by_assistant=row["role"] == "ASSISTANT")
+
+
+def strip_machinery(text: str, *, by_assistant: bool = False) -> str:
+    """Return a text without contexts and an assistant's thoughts; "" for a placeholder. Other texts are unchanged."""
+    speech = text
+    if "<" in speech:
+        speech = _RECALLED.sub("", speech)
+        speech = _strip_thoughts(speech) if by_assistant else speech
+    if _PLACEHOLDER.fullmatch(speech.strip()):
+        return ""
+    return text if speech == text else speech.strip()
+
+
+def _strip_thoughts(text: str) -> str:
+    """Remove each pair of tags with its content. A lone tag within a sentence is a mention, and stays."""
+    pieces: list[str] = []
+    start = 0
+    opening = None
+    for tag in _THOUGHT_TAG.finditer(text):
+        if not tag[1]:
+            opening = opening or tag
+        elif opening is not None:
+            pieces.append(text[start : opening.start()])
+            start = tag.end()
+            opening = None
+        elif start == 0 and "\n" in (text[tag.start() - 1 : tag.start()], text[tag.end() : tag.end() + 1]):
+            start = tag.end()  # Some chat templates put the opening tag into the prompt.
+    rest = text[start:]
+    was_cut_off = opening is not None and rest.lstrip().startswith(opening[0])
+    return "".join(pieces) + ("" if was_cut_off else rest)
+
+
+def _is_machinery(metadata: str | None) -> bool:
+    """Tell whether the metadata holds an item of the OpenAI Agents SDK that is not a message with words."""
+    if not metadata or '"item"' not in metadata:
+        return False
+    try:
+        item = json.loads(json.loads(metadata)["item"])
+    except (KeyError, TypeError, ValueError, RecursionError):
+        return False
+    if not isinstance(item, dict):
+        return False
+    kind = str(item.get("type", "message"))
+    if kind != "message":  # A caller's own metadata may have an `item`, too, such as a product with a type.
+        return '"openai-agents"' in metadata or kind == "reasoning" or kind.endswith(("_call", "_output"))
+    parts = item.get("content")
+    if "role" not in item or not isinstance(parts, list):
+        return False
+    return not any(isinstance(part, dict) and (part.get("text") or part.get("refusal")) for part in parts)
