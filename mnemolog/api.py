@@ -67,7 +67,7 @@ ROUTES: Mapping[str, Route] = {
         "PATCH",
         "/memories/{id}",
         "memories_change",
-        "Replace a memory's text or metadata",
+        "Replace a memory's text, metadata or pin",
         errors=(404, 409),
         example={"text": "Ann prefers light mode.", "expected": 1},
     ),

@@ -281,13 +281,14 @@ class Publisher:
         content: str,
         metadata: Json | None = None,
         created: datetime | str | None = None,
+        pinned: bool | None = None,
         key: str = "",
     ) -> Receipt:
         """Add a memory about an invoker. Its id is the subject of the fact in the outcome.
 
-        `created` is when it was first known, if it comes from another system.
+        `created` is when it was first known, if it comes from another system. A `pinned` one is in every context.
         """
-        part = {"content": content} | set_only(metadata=metadata, created=_format_time(created))
+        part = {"content": content} | set_only(metadata=metadata, created=_format_time(created), pinned=pinned)
         return self._transport.send(wished(memory.AddMemory, {"agent": agent, "invoker": invoker}, [part], key=key))
 
     def update_memory(
@@ -296,10 +297,11 @@ class Publisher:
         memory_id: str,
         content: str | Absent = ABSENT,
         metadata: Json | Absent | None = ABSENT,
+        pinned: bool | Absent = ABSENT,
         key: str = "",
     ) -> Receipt:
-        """Replace a memory's text or metadata, whatever its version."""
-        part = given(content=content, metadata=metadata)
+        """Replace a memory's text, metadata or pin, whatever its version."""
+        part = given(content=content, metadata=metadata, pinned=pinned)
         return self._transport.send(wished(memory.UpdateMemory, {"memory": memory_id}, [part], key=key))
 
     def delete_memory(self, *, memory_id: str, key: str = "") -> Receipt:

@@ -86,6 +86,18 @@ async def find_agents(store: Store, partitions: int, what: str, tenant: str, inv
     ]
 
 
+async def find_slots(store: Store, partitions: int, tenant: str, invoker: str, agent: str | None) -> set[int]:
+    """Return the slots of a person's memories and messages: of one agent, or of all."""
+    if agent is not None:
+        return {slot_of(tenant, agent, invoker)}
+    return {
+        slot_of(tenant, *source.owner)
+        for what in ("memories", "retired", "messages")
+        for source in await find_agents(store, partitions, what, tenant, invoker)
+        if source.owner
+    }
+
+
 @dataclass(frozen=True, slots=True)
 class OwnedRows:
     """The rows that a filter selects. `hidden` has the unfinished erasures that concern them."""

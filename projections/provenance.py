@@ -8,9 +8,9 @@ from typing import NamedTuple, cast
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MemoryRow, MessageRow
 from mnemolog.domain.ports.storage import Row, Store
-from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
+from mnemolog.domain.values.ids import partition_of, slot_in
 from mnemolog.domain.values.streams import tenant_of
-from mnemolog.projections.owned import Place, Source, find_agents, merge_pages
+from mnemolog.projections.owned import Place, Source, find_slots, merge_pages
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
@@ -59,14 +59,7 @@ class Provenance:
 
     async def find_slots(self, tenant: str, user: str, agent: str | None) -> set[int]:
         """Return the slots of a person's memories and messages."""
-        if agent is not None:
-            return {slot_of(tenant, agent, user)}
-        return {
-            slot_of(tenant, *source.owner)
-            for what in ("memories", "retired", "messages")
-            for source in await find_agents(self._store, self.partitions, what, tenant, user)
-            if source.owner
-        }
+        return await find_slots(self._store, self.partitions, tenant, user, agent)
 
     async def find_written_in(
         self, tenant: str, conversation: str, user: str | None, agent: str | None

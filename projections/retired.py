@@ -1,7 +1,8 @@
 """List and count current or retired memories.
 
 Retired memories have indexes of their own. Expired ones stay among the current until the retention worker comes, so
-each read first looks for these few, and treats them as retired.
+each read first looks for these few, and treats them as retired. A person's pinned memories come from an index of
+their own, because every context reads them.
 """
 
 from __future__ import annotations
@@ -11,10 +12,23 @@ from dataclasses import dataclass
 
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import Filter, is_current
-from mnemolog.domain.ports.storage import Row, Store
-from mnemolog.projections.owned import OwnedRows, Place, gather, match_fields, select_owned
+from mnemolog.domain.ports.storage import Match, Row, Store
+from mnemolog.domain.values.ids import partition_of
+from mnemolog.projections.owned import (
+    OwnedRows,
+    Place,
+    Source,
+    find_slots,
+    gather,
+    match_fields,
+    merge_pages,
+    select_owned,
+)
 from mnemolog.projections.stores.matching import build_matches, fits
 from mnemolog.projections.views import keys
+from mnemolog.projections.views.erasures import erased_owners
+
+_STEP_ROWS = 500
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +43,31 @@ class SelectedMemories:
 
     async def page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:
         """Return rows by time of creation, then id."""
+        if self.wanted.pinned is None:
+            return await self._read_page(skip, limit, after)
+        end = None if limit is None else skip + limit
+        if self.wanted.pinned and self.wanted.invoker is not None:
+            rows = await self._read_pinned(self.wanted.invoker)
+            return [row for row in rows if after is None or self._place(row) > after][skip:end]
+        rows = []
+        while (end is None or len(rows) < end) and (step := await self._read_page(0, _STEP_ROWS, after)):
+            rows += [row for row in step if row.get("pinned", False) == self.wanted.pinned]
+            after = self._place(step[-1])
+        return rows[skip:end]
+
+    async def _read_pinned(self, invoker: str) -> list[Row]:
+        slots = await find_slots(self.store, self.partitions, self.tenant, invoker, self.wanted.agent)
+        sources = [
+            Source(partition_of(slot, self.partitions), keys.pinned(self.tenant, slot), self._list_matches())
+            for slot in slots
+        ]
+        if not (entries := await merge_pages(self.store, sources)):
+            return []
+        hidden = await erased_owners(self.store, sorted({source.partition for source in sources}), self.tenant)
+        rows = [row for _, _, row in entries if is_visible(row, hidden)]
+        return sorted((row for row in rows if self.wanted.retired != is_current(row, self.now)), key=self._place)
+
+    async def _read_page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:
         listed, end = await self._select("memories"), None if limit is None else skip + limit
         if self.wanted.retired is False:
             rows = await listed.page(skip, limit, after)
@@ -40,26 +79,35 @@ class SelectedMemories:
             return [row for row in rows if is_current(row, self.now)][skip:end]
         rows = await (self._find_overdue(listed) if self.wanted.retired else listed.page(0, end, after))
         retired = await (await self._select("retired")).page(0, end, after)
-        by_place = {(row["created"], keys.memory(self.tenant, row["id"])): row for row in (*rows, *retired)}
+        by_place = {self._place(row): row for row in (*rows, *retired)}
         return [by_place[place] for place in sorted(by_place) if after is None or place > after][skip:end]
 
     async def count(self) -> int:
         """Count the rows."""
+        if self.wanted.pinned is not None:
+            return len(await self.page(0, None, None))
         listed = await self._select("memories")
         if self.wanted.retired is False:
             return await listed.count() - len(await self._find_overdue(listed))
         others = len(await self._find_overdue(listed)) if self.wanted.retired else await listed.count()
         return others + await (await self._select("retired")).count()
 
+    def _place(self, row: Row) -> Place:
+        return row["created"], keys.memory(self.tenant, row["id"])
+
+    def _list_matches(self) -> tuple[Match, ...]:
+        wanted = self.wanted
+        matches = match_fields(agent=wanted.agent, invoker=wanted.invoker, key=wanted.key)
+        return matches + wanted.contains + build_matches(wanted.where)
+
     async def _select(self, what: str) -> OwnedRows:
         return await select_owned(self.store, self.partitions, what, self.tenant, self.wanted)
 
     async def _find_overdue(self, listed: OwnedRows) -> Sequence[Row]:
         """Return those of the listed rows that have expired."""
-        wanted, hidden = self.wanted, listed.hidden
+        hidden = listed.hidden
         found = await gather(map(self._read_overdue, {source.partition for source in listed.sources}))
-        matches = match_fields(agent=wanted.agent, invoker=wanted.invoker, key=wanted.key)
-        matches += wanted.contains + build_matches(wanted.where)
+        matches = self._list_matches()
         return [row for rows in found for row in rows if "id" in row and fits(row, matches) and is_visible(row, hidden)]
 
     async def _read_overdue(self, partition: int) -> Sequence[Row]:

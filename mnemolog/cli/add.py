@@ -22,6 +22,9 @@ def add_add(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("text", metavar="TEXT", help="what to remember; - reads standard input")
     parser.add_argument("--key", help="a name of yours; replaces the memory that has it")
     parser.add_argument("--metadata", type=parse_object, metavar="JSON", help="an object to store with it")
+    parser.add_argument(
+        "--pinned", action=argparse.BooleanOptionalAction, help="put it into every context, or no longer (with --key)"
+    )
     add_owner_options(parser)
     parser.set_defaults(run=run)
 
@@ -30,7 +33,9 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     """Store the memory, and print its id."""
     text = text_of(sys.stdin.buffer.read()) if options.text == "-" else options.text
     with open_memory(settings, options) as memory:
-        entry = memory.add(text, key=options.key, metadata=options.metadata, **find_owner(options))
+        entry = memory.add(
+            text, key=options.key, metadata=options.metadata, pinned=options.pinned, **find_owner(options)
+        )
     if options.json:
         print_json(entry)
     else:

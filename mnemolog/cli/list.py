@@ -22,6 +22,7 @@ def add_list(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--user", help="only this person's")
     parser.add_argument("--agent", help="only this agent's")
     parser.add_argument("--where", type=parse_object, metavar="JSON", help="a condition on the metadata")
+    parser.add_argument("--pinned", action=argparse.BooleanOptionalAction, help="only pinned memories, or only others")
     parser.add_argument("--limit", type=parse_count, default=sys.maxsize, help="the most results (default: all)")
     add_connection_options(parser)
     parser.set_defaults(run=run)
@@ -33,7 +34,14 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     with open_existing(settings, options) as memory:
         after = None
         while limit := min(options.limit - len(entries), 1_000):
-            page = memory.list(user=options.user, agent=options.agent, where=options.where, limit=limit, after=after)
+            page = memory.list(
+                user=options.user,
+                agent=options.agent,
+                where=options.where,
+                pinned=options.pinned,
+                limit=limit,
+                after=after,
+            )
             entries += page
             if (after := page.next) is None:
                 break

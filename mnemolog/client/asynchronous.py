@@ -70,6 +70,7 @@ class AsyncMemory:
         created: str | date | None = None,
         expires: str | date | None = None,
         conversation: Name | None = None,
+        pinned: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Entry:
         """Add a memory about a user and return it. Searches find it from now on.
@@ -79,8 +80,8 @@ class AsyncMemory:
         With a `key` of your own, it replaces an earlier memory with that key. With `expected`, the version that you
         have read (0 for none), it does so only if it has not changed since. `created` is an ISO-8601 time, if the fact
         is older than the memory. For a day, a call with the same `idempotency_key` adds nothing. At `expires` the
-        memory retires by itself. An undo of the `conversation` with this name covers the write.
-        Raises Conflict, Invalid.
+        memory retires by itself. An undo of the `conversation` with this name covers the write. A `pinned` memory
+        is part of every context. Raises Conflict, Invalid.
         """
         return await self.send(
             requests.add(
@@ -93,6 +94,7 @@ class AsyncMemory:
                 created=created,
                 expires=expires,
                 conversation=conversation,
+                pinned=pinned,
                 idempotency_key=idempotency_key,
             )
         )
@@ -139,7 +141,7 @@ class AsyncMemory:
         """Return a memory by its id. Raises NotFound."""
         return await self.send(requests.get(id))
 
-    async def list(
+    async def list(  # noqa: PLR0913 -- what can be asked for, by name
         self,
         *,
         user: Name | None = None,
@@ -147,11 +149,12 @@ class AsyncMemory:
         key: Name | None = None,
         where: Mapping[str, Any] | None = None,
         retired: bool = False,
+        pinned: bool | None = None,
         limit: int = 50,
         after: str | None = None,
     ) -> Page[Entry]:
         """Return a page of current or `retired` memories, oldest first. Pass its `next` as `after` for the next."""
-        request = partial(requests.page, where, user=user, agent=agent, key=key, retired=retired or None)
+        request = partial(requests.page, where, user=user, agent=agent, key=key, retired=retired or None, pinned=pinned)
         page = await self.send(request(limit=limit, after=after))
         while page.next is not None and len(page) < limit:  # an answer is also limited by its bytes
             more = await self.send(request(limit=limit - len(page), after=page.next))
@@ -164,10 +167,11 @@ class AsyncMemory:
         *,
         text: str | None = None,
         metadata: Mapping[str, Any] | None = None,
+        pinned: bool | None = None,
         expected: int | None = None,
     ) -> Entry:
-        """Replace a memory's text, its metadata or both, and return it. Raises Conflict, NotFound."""
-        return await self.send(requests.update(id, text, metadata, expected))
+        """Replace a memory's text, its metadata or its pin, and return it. Raises Conflict, NotFound."""
+        return await self.send(requests.update(id, text, metadata, expected, pinned=pinned))
 
     async def retire(self, id: Name, *, expected: int | None = None) -> Entry:  # noqa: A002
         """Take a memory out of lists and searches; it is erased after the grace. Raises Conflict, NotFound."""

@@ -17,7 +17,7 @@ class Entry:
     """A memory in its present state. `version` starts with 1 and rises with each write.
 
     `retired` is "replaced", "removed", "undone" or "expired", if it is. A learned memory has the name of its
-    `conversation`, and in `sources` the ids of the messages that it cites.
+    `conversation`, and in `sources` the ids of the messages that it cites. A `pinned` one is in every context.
     """
 
     id: str
@@ -35,6 +35,7 @@ class Entry:
     replaced_by: str | None = None
     conversation: str | None = None
     sources: list[str] = field(default_factory=list)
+    pinned: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,5 +235,7 @@ def nothing(said: object) -> None:
 def _parse_entry_fields(said: Mapping[str, Any]) -> Json:
     fields = {name: said[name] for name in ("id", "text", "user", "agent", "key", "metadata", "version")}
     times = {name: datetime.fromisoformat(said[name]) for name in ("created", "updated", "expires") if said.get(name)}
-    newer = {name: said[name] for name in ("retired", "replaced_by", "conversation", "sources") if name in said}
+    newer = {
+        name: said[name] for name in ("retired", "replaced_by", "conversation", "sources", "pinned") if name in said
+    }
     return fields | times | newer

@@ -42,7 +42,7 @@ _BATCH, _BATCH_BYTES = 100, 1 << 20
 _MESSAGE_BYTES = COMMAND_LIMIT - (64 << 10)
 """How long the messages of one request may be; the rest of a command is for names."""
 _NAMES = frozenset({"user", "agent", "key", "name", "conversation", "id"})
-_NEW = ("text", "user", "agent", "key", "metadata", "expected", "created", "expires", "conversation")
+_NEW = ("text", "user", "agent", "key", "metadata", "expected", "created", "expires", "conversation", "pinned")
 
 
 @dataclass(frozen=True, slots=True)
@@ -292,10 +292,16 @@ def page(where: Mapping[str, Any] | None, **asked: Any) -> ClientRequest[Page[En
 
 
 def update(
-    identifier: Name, text: str | None, metadata: Mapping[str, Any] | None, expected: int | None
+    identifier: Name,
+    text: str | None,
+    metadata: Mapping[str, Any] | None,
+    expected: int | None,
+    *,
+    pinned: bool | None = None,
 ) -> ClientRequest[Entry]:
     """Change a memory."""
-    return make_request("memories.update", models.entry, id=identifier, text=text, metadata=metadata, expected=expected)
+    change = {"text": text, "metadata": metadata, "pinned": pinned}
+    return make_request("memories.update", models.entry, id=identifier, expected=expected, **change)
 
 
 def retire(identifier: Name, expected: int | None = None) -> ClientRequest[Entry]:

@@ -80,7 +80,7 @@ def _format_by_agent(title: str, rows: Sequence[Mapping[str, Any]]) -> Iterator[
         yield from _format_heading(f"{title}: {agent}")
         for row in kept:
             said = f"{row['role'].lower()}: " if "role" in row else ""
-            state = row.get("retired") or ("withdrawn" if row.get("withdrawn") else None)
+            state = row.get("retired") or next((mark for mark in ("withdrawn", "pinned") if row.get(mark)), None)
             yield f"- {_format_day(row)}  {said}{row['content']}" + (f" ({state})" if state else "")
             for old in _list_earlier_values(row, "content"):
                 yield f"  until {_format_day(old, 'until')}: {old['content']}"

@@ -21,6 +21,7 @@ class _Text(NamedTuple):
     metadata: Json | None = None
     expires: str | None = None
     original: bool = False
+    pinned: bool = False
 
 
 class _IntendedState(NamedTuple):
@@ -67,9 +68,8 @@ def _apply(meant: _IntendedState, payload: Payload) -> _IntendedState | None:
     """Return the memory after a fact; None if no caller meant that fact."""
     match payload:
         case MemoryAdded():
-            return _IntendedState(
-                _Text(payload.content, payload.metadata, payload.expires, bool(payload.learned)), "current"
-            )
+            added = _Text(payload.content, payload.metadata, payload.expires, bool(payload.learned), payload.pinned)
+            return _IntendedState(added, "current")
         case MemoryUpdated():
             fields = {name: value for name, value in dump_given(payload).items() if name in _Text._fields}
             return meant._replace(text=meant.text._replace(**fields | {"original": payload.original}))
@@ -86,8 +86,8 @@ def _make_steps(facts: Sequence[Fact], now: _IntendedState, target: _IntendedSta
     identifier, version = facts[-1].subject, facts[-1].version + 1
     steps: list[SetText | SetStanding] = []
     if target.standing != "undone" and target.text != now.text:
-        content, metadata, expires, original = target.text
-        rare = nonempty(expires=expires, original=original)
+        content, metadata, expires, original, pinned = target.text
+        rare = nonempty(expires=expires, original=original) | ({"pinned": pinned} if pinned != now.text.pinned else {})
         steps.append(SetText(memory=identifier, expected=version, content=content, metadata=metadata, **rare))
     moves = [fact.payload for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
     # A retired memory that gets an earlier text and expiry is placed anew: it may have expired only by the later one.

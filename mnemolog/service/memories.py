@@ -78,7 +78,7 @@ class Memories(UseCases):
 
     @use_case()
     async def update(self, ctx: Context, request: EntryChange) -> Entry:
-        """Replace a memory's text or metadata."""
+        """Replace a memory's text, metadata or pin."""
         change = make_part(memory.MemoryChange, request)
         return Entry.from_row(await self.update_row(ctx, _make_target(request), change))
 
@@ -102,7 +102,10 @@ class Memories(UseCases):
     async def page(self, ctx: Context, request: EntryQuery) -> Entries:
         """List memories by time of creation."""
         user = ctx.principal.resolve_user(request.user)
-        wanted = Filter(request.agent, user, key=request.key, where=parse_where(request.where), retired=request.retired)
+        where = parse_where(request.where)
+        wanted = Filter(
+            request.agent, user, key=request.key, where=where, retired=request.retired, pinned=request.pinned
+        )
         rows, cursor = await read_page(self.ports.queries.memories, ctx.tenant, wanted, request.limit, request.after)
         self.ports.record_usage(ctx, "list", len(rows), agent=request.agent, invoker=user)
         return Entries(items=[Entry.from_row(self._mark_expired(row)) for row in rows], next=cursor)

@@ -45,6 +45,7 @@ class NewEntry(RequestModel):
     created: Instant | None = None
     expires: Expiry | None = Field(default=None, description="when the memory retires by itself")
     conversation: Identifier | None = Field(default=None, description="in which it is written; its undo covers it")
+    pinned: bool = Field(default=False, description="part of every context; under a key, left out keeps the pin")
 
 
 class NewEntries(RequestModel):
@@ -70,11 +71,12 @@ class EntryChange(ExpectedEntry):
 
     text: Text = Field(default_factory=str)
     metadata: Json | None = None
+    pinned: bool = False
 
     @model_validator(mode="after")
     def _require_change(self) -> Self:
         if self.model_fields_set <= {"id", "expected"}:
-            message = "give text or metadata to change"
+            message = "give text or metadata to change, or pinned"
             raise ValueError(message)
         return self
 
@@ -87,6 +89,7 @@ class EntryQuery(RequestModel):
     key: Key = None
     where: Where = None
     retired: bool = Field(default=False, description="retired memories instead of current ones")
+    pinned: bool | None = Field(default=None, description="only memories that are pinned, or that are not")
     limit: Limit = DEFAULT_LIMIT
     after: Cursor = None
 
@@ -129,6 +132,7 @@ class Entry(ResultModel):
     replaced_by: str | None = None
     conversation: str | None = None
     sources: tuple[str, ...] = ()
+    pinned: bool = False
 
     @classmethod
     def from_row(cls, row: MemoryRow, **more: Any) -> Self:
@@ -148,6 +152,7 @@ class Entry(ResultModel):
             replaced_by=row.get("successor"),
             conversation=row.get("conversation"),
             sources=tuple(row["learned"]["cites"]) if "learned" in row else (),
+            pinned=row.get("pinned", False),
             **more,
         )
 

@@ -1,4 +1,4 @@
 """The views that reads are answered from: each is a pure function from a fact to changes of rows."""
 
-VERSION = 8
+VERSION = 9
 """Rises whenever a view or the layout of a store changes. Older views are deleted, and made again from the log."""

@@ -86,6 +86,11 @@ def written_in(tenant: str, conversation: str, slot: int | str = "") -> str:
     return index("written-in", tenant, conversation) + str(slot)
 
 
+def pinned(tenant: str, slot: int) -> str:
+    """Return the index of a slot's pinned memories, retired ones too. An update does not say more of their owner."""
+    return index("pinned", tenant) + str(slot)
+
+
 def undone(tenant: str, undo: str) -> str:
     """Return the index of the memories and messages that an undo has changed."""
     return index("undone", tenant, undo)

@@ -57,6 +57,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 Rank(key, "changed", keys.index("changed", tenant, agent, invoker), fact.offset),
                 *_record_origin(key, fact, added),
                 *(_set_expiry(key, tenant, added.expires) if added.expires else ()),
+                *(_set_pin(key, fact, pinned=True) if added.pinned else ()),
             ]
         case MemoryUpdated(content=content, metadata=metadata) as change:
             fields: dict[str, object] = {"updated": fact.time}
@@ -74,6 +75,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 *_link_conversation(key, fact, change.conversation),
                 *link_undo(key, fact, change.undo),
                 *(_set_expiry(key, tenant, change.expires) if "expires" in change.model_fields_set else ()),
+                *(_set_pin(key, fact, pinned=change.pinned) if "pinned" in change.model_fields_set else ()),
             ]
         case MemoryRetired(why=why, by=successor, undo=undo):
             return [
@@ -122,6 +124,11 @@ def _link_conversation(key: str, fact: Fact, name: str | None) -> list[Op]:
 def link_undo(key: str, fact: Fact, undo: str | None) -> list[Op]:
     """Return the change that lists a row under the undo that has written a fact, if one has."""
     return [Rank(key, f"undo/{undo}", keys.undone(fact.tenant, undo), fact.time)] if undo else []
+
+
+def _set_pin(key: str, fact: Fact, *, pinned: bool) -> list[Op]:
+    place = Rank(key, "pinned", keys.pinned(fact.tenant, fact.slot), fact.time) if pinned else Unrank(key, "pinned")
+    return [Put(key, {"pinned": pinned}), place]
 
 
 def _set_expiry(key: str, tenant: str, expires: str | None) -> list[Op]:

@@ -75,7 +75,8 @@ class NewMemory(Part):
     """A memory as the caller sent it.
 
     `created`: when it was first known, if it comes from another system. `expires`: when it retires by itself.
-    `conversation`: the one in which it was written, so that an undo of that conversation finds it.
+    `conversation`: the one in which it was written, so that an undo of that conversation finds it. `pinned`: it is part
+    of every context; a put that does not say leaves the pin as it is.
     """
 
     content: Annotated[str, Field(min_length=1)]
@@ -83,6 +84,7 @@ class NewMemory(Part):
     created: Instant | None = None
     expires: Expiry | None = None
     conversation: Name | None = None
+    pinned: bool = False
 
 
 class MemoryChange(Part):
@@ -90,6 +92,7 @@ class MemoryChange(Part):
 
     content: Annotated[str, Field(min_length=1)] = ""
     metadata: Json | None = None
+    pinned: bool = False
 
     @model_validator(mode="after")
     def _require_change(self) -> Self:
@@ -116,7 +119,7 @@ class PutMemory(Command):
 
 
 class UpdateMemory(Command):
-    """Replace a memory's text or metadata."""
+    """Replace a memory's text, metadata or pin."""
 
     TYPE: ClassVar[str] = "memory.update-memory.v1"
     target: MemoryTarget
@@ -157,6 +160,7 @@ class MemoryAdded(Payload):
     expires: str | None = None
     conversation: str | None = None
     learned: Learned | None = None
+    pinned: bool = False
 
 
 class MemoryUpdated(Payload):
@@ -169,6 +173,7 @@ class MemoryUpdated(Payload):
     conversation: str | None = None
     undo: str | None = None
     original: bool = False
+    pinned: bool = False
 
 
 class MemoryRetired(Payload):
@@ -315,6 +320,7 @@ def put(seen: StateReader, case: DecisionContext, command: PutMemory) -> Decisio
         return refusal
     if name is not None and (state := live(seen, name)):
         rare = nonempty(conversation=new.conversation) | expiry_change(state, new.expires)
+        rare |= new.model_dump(include={"pinned"}, exclude_unset=True)
         return [Draft(name, own_id(name), MemoryUpdated(content=new.content, metadata=new.metadata, **rare), part=0)]
     identifier = case.new_id(0)
     payload = MemoryAdded(agent=target.agent, invoker=target.invoker, key=target.key, **dump_given(new))

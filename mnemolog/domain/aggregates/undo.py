@@ -38,7 +38,7 @@ class SetWithdrawn(Part):
 
 
 class SetText(Part):
-    """Give a memory an earlier text, metadata and expiry. `original`: it is as it was learned again."""
+    """Give a memory an earlier text, metadata, expiry and, if given, pin. `original`: it is as it was learned again."""
 
     memory: Id
     expected: SeenVersion
@@ -46,6 +46,7 @@ class SetText(Part):
     metadata: Json | None = None
     expires: Expiry | None = None
     original: bool = False
+    pinned: bool = False
 
 
 class SetStanding(Part):
@@ -109,6 +110,7 @@ def make_payload(step: SetText | SetStanding, state: MemoryState, undo_id: str) 
     """Return the fact for a step."""
     if isinstance(step, SetText):
         rare = nonempty(original=step.original) | memory.expiry_change(state, step.expires)
+        rare |= step.model_dump(include={"pinned"}, exclude_unset=True)
         return MemoryUpdated(content=step.content, metadata=step.metadata, undo=undo_id, **rare)
     match step.standing:
         case "removed" | "undone" as why:

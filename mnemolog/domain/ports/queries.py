@@ -55,6 +55,7 @@ class MemoryRow(TypedDict):
     original: NotRequired[int]
     conversation: NotRequired[str]
     learned: NotRequired[LearnedRow]
+    pinned: NotRequired[bool]
 
 
 def is_current(memory: Mapping[str, Any], now: int) -> bool:
@@ -194,6 +195,7 @@ class Filter:
 
     `key` is the key of a memory, and `where` a condition on the metadata. `given`: only messages whose writers were
     given the memory or message with this id. `retired`: retired memories instead of current ones; None for both.
+    `pinned`: only memories that are, or are not; a person's pinned ones are found without reading the others.
     """
 
     agent: str | None = None
@@ -205,6 +207,7 @@ class Filter:
     key: str | None = None
     given: str | None = None
     retired: bool | None = False
+    pinned: bool | None = None
 
 
 class PageEnd(NamedTuple):

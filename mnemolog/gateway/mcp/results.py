@@ -57,6 +57,7 @@ class KeptMemory(Excerpt):
     id: str
     key: str | None = None
     metadata: dict[str, Any] = {}
+    pinned: bool = Field(default=False, exclude_if=lambda pinned: not pinned)
     updated: datetime
 
 

@@ -110,6 +110,11 @@ Data = Annotated[
     _default_if_empty(None),
     Field(description="Anything else about it", json_schema_extra=_drop_default),
 ]
+Pinned = Annotated[
+    bool | SkipJsonSchema[None],
+    BeforeValidator(lambda value: None if value in ("", "null") else value),
+    Field(description="Whether it matters in every conversation, as an allergy does", json_schema_extra=_drop_default),
+]
 Id = Annotated[str, Field(min_length=1, description="A memory's id")]
 Start = Annotated[int, Field(ge=0, description="Where to go on in a truncated text"), _default_if_empty(0)]
 Day = Annotated[str, _default_if_empty(""), Field(description="A day such as 2026-03-31, which is included")]
@@ -124,10 +129,12 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
         )
 
     @made.tool(title="Remember", annotations=_ADDS)
-    async def add_memory(ctx: Context[Any, Any], text: Text, key: Key = "", metadata: Data = None) -> KeptMemory:
+    async def add_memory(
+        ctx: Context[Any, Any], text: Text, key: Key = "", metadata: Data = None, pinned: Pinned = None
+    ) -> KeptMemory:
         """Remember a fact about the person."""
         caller = find_caller(ctx)
-        entry = await caller.send(requests.add(text, metadata, key=_parse_optional(key), **caller.owner))
+        entry = await caller.send(requests.add(text, metadata, key=_parse_optional(key), pinned=pinned, **caller.owner))
         return fit_results(KeptMemory, [entry])[0]
 
     @made.tool(title="Search memories", annotations=_READS)
@@ -163,18 +170,27 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
         ctx: Context[Any, Any],
         limit: Annotated[Limit, _default_if_empty(MAX_ITEMS)] = MAX_ITEMS,
         after: Annotated[str, _default_if_empty(""), Field(description="`next` of the list before")] = "",
+        *,
+        pinned: Annotated[bool, _default_if_empty(default=False), Field(description="Only pinned memories")] = False,
     ) -> Listed:
         """List all that is remembered."""
         caller = find_caller(ctx)
-        found = await caller.send(requests.page(None, limit=limit, after=_parse_optional(after), **caller.owner))
+        among = {"after": _parse_optional(after), "pinned": pinned or None}
+        found = await caller.send(requests.page(None, limit=limit, **among, **caller.owner))
         return Listed(memories=fit_results(KeptMemory, found), next=found.next)
 
     @made.tool(title="Correct a memory", annotations=_CHANGES)
-    async def update_memory(ctx: Context[Any, Any], id: Id, text: Text, metadata: Data = None) -> KeptMemory:  # noqa: A002
+    async def update_memory(
+        ctx: Context[Any, Any],
+        id: Id,  # noqa: A002
+        text: Text,
+        metadata: Data = None,
+        pinned: Pinned = None,
+    ) -> KeptMemory:
         """Replace what a memory says. What it said before stays in its history."""
         caller = find_caller(ctx)
         await caller.require_own(id)
-        entry = await caller.send(requests.update(id, text, metadata, None))
+        entry = await caller.send(requests.update(id, text, metadata, None, pinned=pinned))
         return fit_results(KeptMemory, [entry])[0]
 
     @made.tool(title="Forget a memory", description=_RETIRES if retire else None, annotations=_CHANGES)

@@ -92,7 +92,7 @@ def test_empty_optional_arguments_count_as_not_given():
 def test_each_argument_has_one_plain_type():
     for tool in Server(no_auth=True).send("POST", "/mcp", json=LIST_TOOLS).json()["result"]["tools"]:
         for schema in tool["inputSchema"]["properties"].values():
-            assert schema["type"] in {"string", "integer", "object"}
+            assert schema["type"] in {"string", "integer", "boolean", "object"}
             assert not {"anyOf", "ge", "le"} & set(schema)
             assert schema.get("default", "") is not None
 
