@@ -1,0 +1,140 @@
+"""What a restore, a person's export and an erasure do with each kind of fact.
+
+A test fails for a kind of fact, or a field of one, that is missing here. So a new feature cannot forget these three.
+The list of erasures selects facts by this table.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from mnemolog.domain.aggregates import access, memory, message, person, policy, session, space, strategy
+from mnemolog.domain.erasure import owner
+from mnemolog.domain.values.schema import Payload
+
+
+class OnRestore(Enum):
+    """What a restore does about a fact that was written after the backup."""
+
+    LOSE = auto()
+    """It is lost, like every later write."""
+    ERASE = auto()
+    """What it erased, or began to erase, is erased again."""
+    HIDE = auto()
+    """What it hid is hidden again."""
+    REVOKE = auto()
+    """The credential is revoked again."""
+    REVISE = auto()
+    """If a caller retired, restored, undid or withdrew something by it, that is done again."""
+    HOLD = auto()
+    """The person is held again."""
+    SET_POLICY = auto()
+    """The retention policy is set again."""
+    WARN = auto()
+    """It cannot be repeated, and the restore says so."""
+
+
+class OnExport(Enum):
+    """What the copy of a person's data does with a fact. An export of the log has every fact."""
+
+    COPY = auto()
+    """The copy shows what it says."""
+    OMIT = auto()
+    """It says nothing about the person that the copy lacks."""
+
+
+class OnErasure(Enum):
+    """What an erasure does with a fact."""
+
+    REMOVE = auto()
+    """It goes with the thing that it is about."""
+    KEEP = auto()
+    """It stays for ever, so it must contain nothing that a caller wrote about a person."""
+
+
+class Custody(NamedTuple):
+    """`personal` names the fields in which a caller may write about a person, `other` all the rest."""
+
+    restore: OnRestore
+    export: OnExport
+    erasure: OnErasure
+    personal: str = ""
+    other: str = ""
+
+
+def _declare_content(personal: str, other: str = "", restore: OnRestore = OnRestore.LOSE) -> Custody:
+    """Declare a fact that a person's copy shows, and that is erased with its thing."""
+    return Custody(restore, OnExport.COPY, OnErasure.REMOVE, personal, other)
+
+
+def _declare_bookkeeping(other: str = "", restore: OnRestore = OnRestore.LOSE) -> Custody:
+    """Declare a fact without callers' texts that is erased with its thing."""
+    return Custody(restore, OnExport.OMIT, OnErasure.REMOVE, other=other)
+
+
+def _declare_lasting(other: str, restore: OnRestore) -> Custody:
+    """Declare a fact that is never erased."""
+    return Custody(restore, OnExport.OMIT, OnErasure.KEEP, other=other)
+
+
+CUSTODY: dict[type[Payload], Custody] = {
+    space.SpaceCreated: _declare_content(
+        "user description llm_model_name llm_base_url custom_instructions deduplication_key"
+    ),
+    space.SpaceUpdated: _declare_content("description llm_model_name llm_base_url custom_instructions"),
+    space.SpaceDeleted: _declare_bookkeeping(restore=OnRestore.HIDE),
+    space.SpaceErased: _declare_lasting("took ended", OnRestore.ERASE),
+    session.SessionCreated: _declare_content(
+        "participants description metadata deduplication_key", "space lifecycle_strategies"
+    ),
+    session.SessionUpdated: _declare_content("description metadata", "version lifecycle_strategies"),
+    session.SessionDeleted: _declare_bookkeeping(restore=OnRestore.HIDE),
+    session.EventAppended: _declare_content("body type emitter", "tokens"),
+    session.EventUpdated: _declare_content("body type emitter", "tokens"),
+    session.EventDeleted: _declare_bookkeeping(restore=OnRestore.HIDE),
+    session.StrategyExecuted: _declare_bookkeeping("type"),
+    strategy.StrategyRearmed: _declare_bookkeeping("type due"),
+    strategy.ExtractionCompleted: _declare_bookkeeping(),
+    session.SessionErased: _declare_lasting(
+        "took ended version next events tokens created last_event fired left", OnRestore.ERASE
+    ),
+    memory.MemoryAdded: _declare_content(
+        "agent invoker content metadata key conversation", "created expires learned pinned"
+    ),
+    memory.MemoryUpdated: _declare_content(
+        "content metadata conversation", "expires undo original pinned", OnRestore.REVISE
+    ),
+    memory.MemoryRetired: _declare_content("", "why by undo", OnRestore.REVISE),
+    memory.MemoryRestored: _declare_content("", "expires instead_of kept undo", OnRestore.REVISE),
+    memory.MemoryDeleted: _declare_bookkeeping("with_piece", OnRestore.HIDE),
+    memory.MemoryErased: _declare_lasting("took ended with_piece", OnRestore.ERASE),
+    message.MessageAdded: _declare_content(
+        "agent invoker group content metadata name title", "number role created given learn"
+    ),
+    message.MessageRead: _declare_bookkeeping("piece tokens"),
+    message.MessageWithdrawn: _declare_content("", "undo", OnRestore.REVISE),
+    message.MessageReinstated: _declare_content("", "undo", OnRestore.REVISE),
+    message.MessageErased: _declare_lasting("took ended next live", OnRestore.ERASE),
+    policy.RetentionSet: _declare_lasting("message_days memory_days usage_log_days", OnRestore.SET_POLICY),
+    access.ClientCreated: _declare_lasting(
+        "client secret_sha256 identity_zone subscribers roles admin ends", OnRestore.LOSE
+    ),
+    access.ClientRevoked: _declare_lasting("client", OnRestore.REVOKE),
+    access.TokenCreated: Custody(
+        OnRestore.LOSE, OnExport.COPY, OnErasure.KEEP, other="token token_sha256 user roles user_sha256 ends"
+    ),
+    access.TokenRevoked: _declare_lasting("token", OnRestore.REVOKE),
+    access.KeyCreated: _declare_lasting("key public_key actor", OnRestore.LOSE),
+    access.KeyRevoked: _declare_lasting("key", OnRestore.REVOKE),
+    owner.OwnerErased: Custody(OnRestore.ERASE, OnExport.OMIT, OnErasure.REMOVE, "agent invoker", "below"),
+    owner.OwnerClosed: _declare_lasting("took ended", OnRestore.ERASE),
+    person.PersonErasing: Custody(OnRestore.WARN, OnExport.OMIT, OnErasure.REMOVE, "user", "things extent"),
+    person.PersonHeld: _declare_content("user reason agents", restore=OnRestore.HOLD),
+    person.PersonErased: _declare_lasting("took ended ends things extent", OnRestore.ERASE),
+}
+
+
+def select_types(*actions: OnRestore) -> frozenset[str]:
+    """Return the types of the facts about which a restore does one of these things."""
+    return frozenset(kind.TYPE for kind, custody in CUSTODY.items() if custody.restore in actions)
