@@ -182,9 +182,9 @@ class StoreQueries:
         total = await self._store.count(partition, index, matches)
         return CountedPage(cast("Sequence[SessionRow]", [row for _, _, row in rows]), total)
 
-    async def count_older(self, tenant: str, category: Category, before: int) -> int:
-        """Count a tenant's memories or messages that were created before an instant."""
-        return await StoreDue(self._store, self._partitions).count_older(tenant, category, before)
+    async def count_older(self, tenant: str, category: Category, before: int, invoker: str | None = None) -> int:
+        """Count a tenant's or a person's visible memories or messages that were created before an instant."""
+        return await StoreDue(self._store, self._partitions).count_older(tenant, category, before, invoker)
 
     async def live(self, tenant: str, kind: ThingKind, identifier: str) -> bool:
         """Return whether the tenant has this thing, and it is not hidden."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import takewhile
 
 from mnemolog.domain.erasure.owner import is_visible
@@ -14,6 +14,8 @@ from mnemolog.domain.values.streams import own_id, tenant_of
 from mnemolog.projections.owned import Source, merge_pages
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
+
+_LISTS = {"memories": ("memories", "retired"), "messages": ("messages",)}
 
 
 class StoreDue:
@@ -48,10 +50,19 @@ class StoreDue:
         # Hidden records stay on the page, so that the caller counts them when it skips.
         return [DueRecord(row["id"] if is_visible(row, hiding) else "", at) for at, _, row in rows]
 
-    async def count_older(self, tenant: str, category: Category, before: int) -> int:
-        """Count a tenant's records that were created before an instant, in all partitions."""
-        sources = [source for p in range(self.partitions) for source in _list_sources(p, tenant, category)]
-        return sum(await asyncio.gather(*(self._count_below(one.partition, one.name, before) for one in sources)))
+    async def count_older(self, tenant: str, category: Category, before: int, invoker: str | None = None) -> int:
+        """Count a tenant's or a person's records that were created before an instant, and that no erasure hides."""
+        partitions = range(self.partitions)
+        hiding = await erased_owners(self._store, partitions, tenant)
+        sources = [source for p in partitions for source in _list_sources(p, tenant, category, invoker)]
+        total = sum(await asyncio.gather(*(self._count_below(one.partition, one.name, before) for one in sources)))
+        for owner in hiding:
+            if invoker in {None, owner[1]}:
+                partition = partition_of(slot_of(tenant, *owner), self.partitions)
+                for what in _LISTS[category]:
+                    index = keys.by_owner(what, tenant, *owner)
+                    total -= await self._count_below(partition, index, before, lambda row: not is_visible(row, hiding))
+        return max(0, total)
 
     async def timers(self, partition: int, kind: str, until: int, skip: int, limit: int) -> Sequence[DueTimer]:
         """Return the sessions or memories with a timer of this type that is due at an instant."""
@@ -111,22 +122,26 @@ class StoreDue:
         page = await self._store.page(partition, index, skip=skip, limit=limit)
         return list(takewhile(lambda entry: entry[0] <= until, page))
 
-    async def _count_below(self, partition: int, index: str, before: int) -> int:
-        """Return how many rows of an index have a lower score, by binary search."""
+    async def _count_below(
+        self, partition: int, index: str, before: int, counts: Callable[[Row], bool] = lambda _: True
+    ) -> int:
+        """Return how many rows of an index have a lower score, by binary search. Rows that count must come first."""
         low, high = 0, await self._store.count(partition, index)
         while low < high:
             middle = (low + high) // 2
             found = await self._store.page(partition, index, skip=middle, limit=1)
-            if found and found[0][0] < before:
+            if found and found[0][0] < before and counts(found[0][2]):
                 low = middle + 1
             else:
                 high = middle
         return low
 
 
-def _list_sources(partition: int, tenant: str, category: Category) -> Sequence[Source]:
-    lists = (category, "retired") if category == "memories" else (category,)
-    return [Source(partition, keys.index(what, tenant)) for what in lists]
+def _list_sources(partition: int, tenant: str, category: Category, invoker: str | None = None) -> Sequence[Source]:
+    return [
+        Source(partition, keys.index(what, tenant) if invoker is None else keys.by_invoker(what, tenant, invoker))
+        for what in _LISTS[category]
+    ]
 
 
 def _make_policy(row: Row) -> Policy:

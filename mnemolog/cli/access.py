@@ -1,14 +1,12 @@
 """What `mnemolog clients`, `tokens` and `keys` share: create, revoke and list credentials and signing keys.
 
-Secrets and keys are created here and printed once. The log contains only a secret's hash, and a key's public half (ADR
-0016).
+The use cases are in `service.credentials`. A signing key is made here, so its private half reaches no other process.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
-import hashlib
 import json
 import secrets
 import sys
@@ -17,66 +15,24 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from pydantic import ValidationError
-
 from mnemolog.cli.terminal import secret_file
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.options import add_common_options, add_json_option
 from mnemolog.cli.terminal.tables import read_by_a_person, table
-from mnemolog.cli.token_names import make_token_id
-from mnemolog.domain.aggregates.access import (
-    ClientTarget,
-    CreateClient,
-    CreateKey,
-    CreateToken,
-    KeyTarget,
-    NewClient,
-    NewClientTarget,
-    NewKey,
-    NewKeyTarget,
-    NewToken,
-    NewTokenTarget,
-    RevokeClient,
-    RevokeKey,
-    RevokeToken,
-    TokenTarget,
-    belongs_to_user,
-    token_of,
-    user_mark,
-)
-from mnemolog.domain.codec import explain
 from mnemolog.domain.integrity.signatures import SigningKey
-from mnemolog.domain.ports.usage import last_uses
-from mnemolog.domain.values.errors import MnemologError
-from mnemolog.domain.values.schema import Command
+from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import DAY, to_text
+from mnemolog.runtime.bootstrap import open_services
 from mnemolog.runtime.command_signing import NO_AUTHORITY, Signatory, new_seed
-from mnemolog.runtime.deployment import operator
+from mnemolog.runtime.deployment import deployment
 from mnemolog.runtime.embedded.first_start import address
-from mnemolog.runtime.operator import Operator
+from mnemolog.runtime.operator import operator_context
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.service.errors import ServiceError
 
-
-async def create(hand: Operator, settings: Settings, options: argparse.Namespace) -> dict[str, str]:
-    """Create a key with its first grant, record it in the log, and return the key file."""
-    signatory = Signatory(settings)
-    if not signatory.grants:
-        raise BadConfiguration(NO_AUTHORITY)
-    identifier = options.id or f"k-{secrets.token_hex(6)}"
-    seed = new_seed()
-    public = SigningKey(bytes.fromhex(seed)).public
-    try:
-        grant = signatory.grant(options.tenant, options.actor, identifier, public).grant
-    except ValueError as error:
-        raise BadConfiguration(str(error)) from None
-    target = NewKeyTarget(key=identifier, public_key=public)
-    await hand.submit(options.tenant, CreateKey(target=target, parts=(NewKey(actor=options.actor),)))
-    made = {"id": identifier, "tenant": options.tenant, "actor": options.actor, "key": seed, "grant": grant}
-    return made | ({"url": options.url} if options.url else {})
-
-
-class NoSuchCredential(MnemologError):
-    """No valid credential has this id, or several have it."""
+_CallUseCase = Callable[[str, Mapping[str, Any]], Awaitable[Json]]
+"""Runs one of the use cases of credentials, by its name and with its arguments."""
+_OPTIONS = {"identity_zone": "identityzone", "roles": "role", "ends": "expires"}
 
 
 async def run(settings: Settings, options: argparse.Namespace) -> int:
@@ -86,22 +42,18 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
     if options.verb == "create" and options.kind != "keys":
         options.url = getattr(options, "url", None) or served or f"http://127.0.0.1:{settings.port}"
     try:
-        async with operator(settings, new=options.verb == "create") as hand:
-            match options.verb:
-                case "create":
-                    text = await _create(hand, settings, options)
-                case "revoke":
-                    text = await _revoke(hand, options)
-                case _:
-                    rows = await _list_valid_credentials(hand, options.kind, getattr(options, "user", None))
-                    if options.kind != "keys":
-                        used = last_uses(await hand.usage.uses())
-                        for row in rows:
-                            row["last_used"] = used.get((row["tenant"], f"{options.kind[:-1]}/{row['id']}"))
-                    text = _format_list(rows, as_json=options.json)
-    except ValidationError as error:
-        message = f"this cannot be: {explain(error)}"
-        raise BadConfiguration(message) from None
+        async with open_services(settings, deployment(settings), new=options.verb == "create") as services:
+            ctx = operator_context(getattr(options, "tenant", None) or "")
+
+            async def call(name: str, arguments: Mapping[str, Any]) -> Json:
+                result = await services.call(ctx, f"credentials.{name}", arguments)
+                return {} if result is None else result.model_dump()
+
+            text = await _run_verb(call, settings, options)
+    except ServiceError as error:
+        if not error.fields:
+            raise
+        raise BadConfiguration(_describe_mistakes(error)) from None
     except UnicodeEncodeError:
         message = "a name on the command line is not UTF-8"
         raise BadConfiguration(message) from None
@@ -109,6 +61,33 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
     if options.verb == "create" and settings.runtime != "kafka" and served is None:
         _warn_if_unused(settings.data.resolve(), known=known, as_json=options.json)
     return 0
+
+
+async def _run_verb(call: _CallUseCase, settings: Settings, options: argparse.Namespace) -> str:
+    """Return what the command prints."""
+    match options.verb, options.kind:
+        case "create", "tokens":
+            return await _create_token(call, options)
+        case "create", "clients":
+            return await _create_client(call, options)
+        case "create", _:
+            return _format_credential(await _create_key(call, settings, options), as_json=options.json)
+        case "revoke", kind:
+            revoked = await call("revoke", {"kind": kind, "id": options.id, "tenant": options.tenant})
+            return _format_credential(revoked, as_json=options.json)
+        case _:
+            page = await call("page", {"kind": options.kind, "user": getattr(options, "user", None)})
+            return _format_list(page["items"], as_json=options.json)
+
+
+def _describe_mistakes(error: ServiceError) -> str:
+    """Return a line for each field of a request that is wrong, with the name of its option."""
+    lines = []
+    for field in error.fields:
+        name = str(field["loc"][1])
+        separator = " " if field["msg"][:1].islower() else ": "
+        lines.append(f"--{_OPTIONS.get(name, name)}{separator}{field['msg']}")
+    return "\n".join(lines)
 
 
 def _warn_if_unused(folder: Path, *, known: bool, as_json: bool) -> None:
@@ -122,51 +101,47 @@ def _warn_if_unused(folder: Path, *, known: bool, as_json: bool) -> None:
         sys.stderr.write(f"mnemolog: no server runs on {folder} now; `mnemolog serve --data {folder}` starts one\n")
 
 
-async def _create(hand: Operator, settings: Settings, options: argparse.Namespace) -> str:
-    if not options.tenant.strip() or "/" in options.tenant:
-        message = "--tenant must be a name without a slash: a slash separates a provider from its subscribers"
-        raise BadConfiguration(message)
-    if options.kind == "keys":
-        return _format_credential(await create(hand, settings, options), as_json=options.json)
-    secret = secrets.token_urlsafe(32)
-    roles = list(dict.fromkeys(options.role or []))
-    if options.kind == "tokens":
-        identifier = f"t-{secrets.token_hex(6)}"
-        if options.name is not None:
-            identifier = await make_token_id(hand.people, options.tenant, options.name, options.user)
-        given: dict[str, Any] = {"roles": roles, "ends": _compute_expiry(options.expires)}
-        if options.user is not None:
-            NewToken(user=options.user)  # refuses invalid names
-            secret = token_of(secret, options.user)
-            given["user_sha256"] = user_mark(identifier, options.user)
-        target = NewTokenTarget(token=identifier, token_sha256=hashlib.sha256(secret.encode()).hexdigest())
-        command: Command = CreateToken(target=target, parts=(NewToken.model_validate(_select_given(given)),))
-        await hand.submit(options.tenant, command)
-        made = {"id": identifier, "token": secret, "tenant": options.tenant}
-        made |= {"user": options.user} if options.user is not None else {}
-        paste = "" if options.json else f"export MNEMOLOG_URL={options.url} MNEMOLOG_TOKEN={secret}\n"
-        return _format_credential(made, as_json=options.json) + paste
-    identifier = options.id or f"c-{secrets.token_hex(6)}"
-    part = _make_client(options, roles)
-    made_for = NewClientTarget(client=identifier, secret_sha256=hashlib.sha256(secret.encode()).hexdigest())
-    await hand.submit(options.tenant, CreateClient(target=made_for, parts=(part,)))
-    made = {"id": identifier, "secret": secret, "tenant": options.tenant}
-    if options.json:
-        return _format_credential(made, as_json=True)
-    return _format_credential(made, as_json=False) + _format_sap_environment(options, identifier, secret)
+async def _create_token(call: _CallUseCase, options: argparse.Namespace) -> str:
+    token = await call("create_token", {"name": options.name, "user": options.user, **_read_limits(options)})
+    if token["user"] is None:
+        del token["user"]
+    paste = "" if options.json else f"export MNEMOLOG_URL={options.url} MNEMOLOG_TOKEN={token['token']}\n"
+    return _format_credential(token, as_json=options.json) + paste
 
 
-def _make_client(options: argparse.Namespace, roles: Sequence[str]) -> NewClient:
-    given: dict[str, Any] = {"roles": list(roles), "admin": not options.no_admin and not roles}
-    given |= _select_given({"ends": _compute_expiry(options.expires)})
-    if options.identityzone is not None:
-        given["identity_zone"] = options.identityzone
+async def _create_client(call: _CallUseCase, options: argparse.Namespace) -> str:
+    arguments = {"id": options.id or None, "admin": not options.no_admin and not options.role, **_read_limits(options)}
+    arguments["identity_zone"] = options.identityzone
     if options.subscribers is not None:
         if options.identityzone is None:
             message = "--subscribers needs --identityzone: without it no host label counts"
             raise BadConfiguration(message)
-        given["subscribers"] = [label.strip() for label in options.subscribers.split(",") if label.strip()]
-    return NewClient.model_validate(given)
+        arguments["subscribers"] = [label.strip() for label in options.subscribers.split(",") if label.strip()]
+    client = await call("create_client", arguments)
+    paste = "" if options.json else _format_sap_environment(options, client["id"], client["secret"])
+    return _format_credential(client, as_json=options.json) + paste
+
+
+async def _create_key(call: _CallUseCase, settings: Settings, options: argparse.Namespace) -> dict[str, str]:
+    """Create a key with its first grant, register its public half, and return the key file."""
+    signatory = Signatory(settings)
+    if not signatory.grants:
+        raise BadConfiguration(NO_AUTHORITY)
+    identifier = options.id or f"k-{secrets.token_hex(6)}"
+    seed = new_seed()
+    public_key = SigningKey(bytes.fromhex(seed)).public
+    try:
+        grant = signatory.grant(options.tenant, options.actor, identifier, public_key).grant
+    except ValueError as error:
+        raise BadConfiguration(str(error)) from None
+    await call("add_key", {"id": identifier, "actor": options.actor, "public_key": public_key})
+    key_file = {"id": identifier, "tenant": options.tenant, "actor": options.actor, "key": seed, "grant": grant}
+    return key_file | ({"url": options.url} if options.url else {})
+
+
+def _read_limits(options: argparse.Namespace) -> dict[str, Any]:
+    """Return what a credential may do, and until when."""
+    return {"roles": list(dict.fromkeys(options.role or [])), "ends": _compute_expiry(options.expires)}
 
 
 def _compute_expiry(text: str | None) -> int | None:
@@ -182,10 +157,6 @@ def _compute_expiry(text: str | None) -> int | None:
     return ends
 
 
-def _select_given(given: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in given.items() if value is not None}
-
-
 def _format_sap_environment(options: argparse.Namespace, identifier: str, secret: str) -> str:
     """Return the environment variables for the SAP SDK."""
     binding = {"url": options.url, "clientid": identifier, "clientsecret": secret}
@@ -196,42 +167,6 @@ def _format_sap_environment(options: argparse.Namespace, identifier: str, secret
         f"export {prefix}_APPLICATION_URL='{options.url}'\n"
         f"export {prefix}_UAA='{json.dumps(binding, separators=(',', ':'))}'\n"
     )
-
-
-async def _revoke(hand: Operator, options: argparse.Namespace) -> str:
-    found = [
-        row
-        for row in await _list_valid_credentials(hand, options.kind)
-        if row["id"] == options.id and options.tenant in {None, row["tenant"]}
-    ]
-    if len(found) != 1:
-        several = "several tenants have one with this id; name one with --tenant"
-        message = f"{options.kind}: {several if found else f'there is none with the id {options.id}'}"
-        raise NoSuchCredential(message)
-    await hand.submit(found[0]["tenant"], _make_revocation(options.kind, options.id))
-    return _format_credential({"revoked": options.id, "tenant": found[0]["tenant"]}, as_json=options.json)
-
-
-def _make_revocation(kind: str, identifier: str) -> Command:
-    match kind:
-        case "clients":
-            return RevokeClient(target=ClientTarget(client=identifier))
-        case "tokens":
-            return RevokeToken(target=TokenTarget(token=identifier))
-        case _:
-            return RevokeKey(target=KeyTarget(key=identifier))
-
-
-async def _list_valid_credentials(hand: Operator, kind: str, user: str | None = None) -> list[dict[str, Any]]:
-    """Return the valid credentials without secrets, of one user if one is given."""
-    ask: dict[str, Callable[[], Awaitable[Sequence[Mapping[str, Any]]]]] = {
-        "clients": hand.queries.all_clients,
-        "tokens": hand.queries.all_tokens,
-        "keys": hand.queries.all_keys,
-    }
-    rows = await ask[kind]()
-    rows = [dict(row) | ({"user": user} if user else {}) for row in rows if user is None or belongs_to_user(row, user)]
-    return [{name: value for name, value in row.items() if "sha256" not in name} for row in rows]
 
 
 _COLUMNS = ("id", "tenant", "user", "actor", "roles", "created", "ends", "last_used")

@@ -5,26 +5,29 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
-import secrets
 import sys
-from collections import defaultdict
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections import Counter
+from collections.abc import Sequence
 
 from mnemolog.audit.proof.erasure_receipt import find_uncleaned
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_command
-from mnemolog.domain.values.times import SECOND, to_text
-from mnemolog.runtime.deployment import deployment, open_audit_log, operator
-from mnemolog.runtime.operator import CommandRejected, Operator
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.times import to_text
+from mnemolog.runtime.bootstrap import open_services
+from mnemolog.runtime.deployment import deployment, open_audit_log
+from mnemolog.runtime.operator import operator_context
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.nights import NIGHTS, report_nights
-from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.runtime.retention.remains import NotPurged
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.workers.retention.sweeper import Retention, RetentionReport
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.models import NoArguments
+from mnemolog.service.retention import describe_unerased
+from mnemolog.service.retention_models import Sweep, SweepRequest
+from mnemolog.service.services import Services
 
 _WORDS = {
     remains.VECTORS: "index whose own log may contain erased vectors; the server removes them when it is idle",
@@ -34,16 +37,15 @@ _WORDS = {
 }
 
 
-async def status(held: Operator, settings: Settings, *, scan: bool, as_json: bool) -> int:
+async def status(services: Services, settings: Settings, *, scan: bool, as_json: bool) -> int:
     """Print what is hidden but not erased, then the places that may contain erased data; return the exit code.
 
     With `scan`, also search the log's files, which reads the whole topic of facts twice.
     """
-    rows = await _summarize_hidden(held)
-    places = [*await deployment(settings).find_unpurged()]
+    items = (await services.retention.status(operator_context(""), NoArguments())).items
     if scan:
-        places += await _scan_topics(settings)
-    rows += [_make_row(None, one.place, one.amount, one.since) for one in places if one.amount]
+        items += [describe_unerased(None, *place, now()) for place in await _scan_topics(settings) if place.amount]
+    rows = [item.model_dump() for item in items]
     if as_json:
         sys.stdout.write(json.dumps(rows, indent=2) + "\n")
         return 0
@@ -56,27 +58,6 @@ async def status(held: Operator, settings: Settings, *, scan: bool, as_json: boo
         else:
             sys.stdout.write(f"{row['kind']}: {row['count']} {_WORDS[row['kind']]}{since}\n")
     return 0
-
-
-async def _summarize_hidden(held: Operator) -> list[dict[str, Any]]:
-    """Return the number and age of hidden things, by tenant and kind."""
-    oldest: dict[tuple[str, str], int] = {}
-    counts: dict[tuple[str, str], int] = defaultdict(int)
-    for hidden in await held.due.all_hidden():
-        at = hidden.tenant, hidden.kind
-        counts[at] += 1
-        oldest[at] = min(oldest.get(at, hidden.since), hidden.since)
-    return [_make_row(tenant, kind, count, oldest[tenant, kind]) for (tenant, kind), count in sorted(counts.items())]
-
-
-def _make_row(tenant: str | None, kind: str, count: int, since: int | None) -> dict[str, Any]:
-    return {
-        "tenant": tenant,
-        "kind": kind,
-        "count": count,
-        "since": None if since is None else to_text(since),
-        "seconds": None if since is None else (now() - since) // SECOND,
-    }
 
 
 async def _scan_topics(settings: Settings) -> Sequence[NotPurged]:
@@ -93,61 +74,43 @@ async def _scan_topics(settings: Settings) -> Sequence[NotPurged]:
     return [NotPurged("facts", values, since), NotPurged("commands", kept, min(oldest, default=None))]
 
 
-Counts = Mapping[tuple[str, str], int]
-
-
 async def retention(settings: Settings, options: argparse.Namespace) -> int:
     """Run `sweep`, `report` or `status`; return the exit code."""
-    async with operator(settings) as held:
+    async with open_services(settings, deployment(settings)) as services:
         if options.verb == "report":
             return report_nights(settings.data / NIGHTS, as_json=options.json)
         if options.verb == "status":
-            return await status(held, settings, scan=options.log, as_json=options.json)
-        as_of = now() if options.as_of is None else instant("--as-of", options.as_of, until=True)
-        if as_of > now() and not options.dry_run:
+            return await status(services, settings, scan=options.log, as_json=options.json)
+        as_of = None if options.as_of is None else instant("--as-of", options.as_of, until=True)
+        if as_of is not None and as_of > now() and not options.dry_run:
             message = "--as-of lies in the future: nothing can be deleted before its time; add --dry-run to count"
-            raise CommandRejected(message)
+            raise ServiceError(Reason.INVALID, message)
+        request = SweepRequest(
+            as_of=None if as_of is None else to_text(as_of), tenant=options.tenant, dry_run=options.dry_run
+        )
         with ProgressBar() as bar:
-            done: dict[str, int] = defaultdict(int)
+            done = Counter[str]()
 
-            def tell(tenant: str, category: str, count: int) -> None:
+            def show_progress(tenant: str, category: str, count: int) -> None:
                 done[f"{tenant} {category}"] += count
                 bar.update(f"{tenant} {category}", done[f"{tenant} {category}"], 0)
 
-            worker = Retention(
-                held.due,
-                held.propose,
-                settings.rules(),
-                secrets.token_bytes,
-                usage=held.usage,
-                rate=float(settings.retention_rate),
-                reported=tell,
-            )
-            if options.dry_run:
-                counts: Counts = await worker.preview(as_of, options.tenant)
-                report = RetentionReport()
-            else:
-                await PeopleUpkeep(held.propose, held.store, held.due.partitions).extend_holds()
-                report = await worker.sweep(as_of, options.tenant)
-                counts = report.done
-        _print_counts(counts, report.refused, as_of, dry=options.dry_run, as_json=options.json)
+            sweep = await services.retention.sweep(operator_context(""), request, on_swept=show_progress)
+        _print_sweep(sweep, as_json=options.json)
     return 0
 
 
-def _print_counts(counts: Counts, refused: Counts, as_of: int, *, dry: bool, as_json: bool) -> None:
-    word = "would be deleted" if dry else "deleted"
+def _print_sweep(sweep: Sweep, *, as_json: bool) -> None:
     if as_json:
-        rows = [{"tenant": t, "category": c, "count": n} for (t, c), n in sorted(counts.items())]
-        late = [{"tenant": t, "category": c, "count": n} for (t, c), n in sorted(refused.items())]
-        body = {"as_of": to_text(as_of), "dry_run": dry, "records": rows, "refused": late}
-        sys.stdout.write(json.dumps(body, indent=2) + "\n")
+        sys.stdout.write(json.dumps(sweep.model_dump(), indent=2) + "\n")
         return
-    for (tenant, category), count in sorted(counts.items()):
-        sys.stdout.write(f"{tenant}: {count} {category} {word}\n")
-    for (tenant, category), count in sorted(refused.items()):
-        sys.stdout.write(f"{tenant}: {count} {category} were held, already gone, or not due\n")
-    if not counts and not refused:
-        sys.stdout.write("no tenant's policy asks for anything to be deleted\n" if dry else "nothing was due\n")
+    deleted = "would be deleted" if sweep.dry_run else "deleted"
+    refused = "are kept by a legal hold" if sweep.dry_run else "were held, already gone, or not due"
+    for rows, fate in ((sweep.records, deleted), (sweep.refused, refused)):
+        sys.stdout.writelines(f"{row.tenant}: {row.count} {row.category} {fate}\n" for row in rows)
+    if not sweep.records and not sweep.refused:
+        nothing = "no tenant's policy asks for anything to be deleted" if sweep.dry_run else "nothing was due"
+        sys.stdout.write(f"{nothing}\n")
 
 
 def add_retention(parser: argparse.ArgumentParser) -> None:
@@ -169,5 +132,4 @@ def add_retention(parser: argparse.ArgumentParser) -> None:
 
 
 def _run_retention(settings: Settings, options: argparse.Namespace) -> int:
-
     return asyncio.run(retention(settings, options))

@@ -19,8 +19,10 @@ from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.projections.projector import project
 from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.queries import StoreQueries
+from mnemolog.projections.retention_index import StoreDue
 from mnemolog.runtime.ports import Deployment
 from mnemolog.runtime.process.clock import now
+from mnemolog.runtime.retention.sweeps import DeploymentSweeps
 from mnemolog.runtime.retention.usage_log import recorder
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import CommandBus, Propose
@@ -54,6 +56,7 @@ def build_services(backend: Backend) -> Services:
         from mnemolog.runtime.extraction.loop import build_learner
 
         learner = build_learner(backend.settings, backend.propose, store, partitions, backend.search)
+    due = StoreDue(store, partitions)
     ports = Ports(
         bus=bus,
         queries=queries,
@@ -65,6 +68,8 @@ def build_services(backend: Backend) -> Services:
         entropy=secrets.token_bytes,
         recorder=backend.recorder,
         people=ErasablePeople(bus, store, partitions),
+        due=due,
+        sweeps=DeploymentSweeps(settings, deployment, due, backend.propose),
         command_ends=deployment.command_ends,
         # On Kafka, looking for them means reading the whole topic.
         search_texts=settings.runtime != "kafka" or settings.usage == "queries" or isinstance(backend.search, NoIndex),
@@ -74,14 +79,14 @@ def build_services(backend: Backend) -> Services:
 
 
 @asynccontextmanager
-async def open_services(settings: Settings, deployment: Deployment) -> AsyncIterator[Services]:
+async def open_services(settings: Settings, deployment: Deployment, *, new: bool = False) -> AsyncIterator[Services]:
     """Open the use cases for a command, with or without a running server. They cannot search. Raises Unavailable."""
 
     async def ready() -> Mapping[str, str]:
         return {}
 
     reads, no_index = recorder(settings, now, secrets.token_bytes), cast("Any", NoIndex())
-    async with deployment.operator() as operator:
+    async with deployment.operator(new=new) as operator:
         backend = Backend(
             settings=settings,
             deployment=deployment,

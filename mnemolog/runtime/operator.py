@@ -20,9 +20,9 @@ from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.service.bus import EnvelopeFactory
-from mnemolog.service.context import Context, Principal
+from mnemolog.service.context import OPERATOR, Context, Principal
 
-ACTOR = "operator/cli"
+ACTOR = OPERATOR
 
 
 class CommandRejected(MnemologError):

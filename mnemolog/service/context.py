@@ -12,6 +12,8 @@ from mnemolog.domain.aggregates.access import Right
 from mnemolog.domain.values.records import Position
 from mnemolog.service.errors import Failure, ServiceError, invalid_argument, not_found_error
 
+OPERATOR = "operator/cli"
+"""The actor of the command line, which works on the deployment itself and so on all tenants."""
 _RIGHT_MEANS: Mapping[Right, str] = {
     "person": "one person's own memories",
     "program": "the memories of all people",
@@ -52,6 +54,11 @@ class Principal:
             needed = " or ".join(f"`{right}` ({_RIGHT_MEANS[right]})" for right in rights)
             detail = f"this credential lacks the right {needed}; use one that was made with it"
             raise ServiceError(Failure.FORBIDDEN, detail)
+
+    def require_operator(self) -> None:
+        """Raise ServiceError unless this is the operator. No credential is: each belongs to one tenant."""
+        if self.actor != OPERATOR:
+            raise ServiceError(Failure.FORBIDDEN, "only the operator may do this, with the command `mnemolog`")
 
     def require_access(self, user: str, noun: str) -> None:
         """Raise the error of a missing `noun` unless this principal can see the data of a person."""

@@ -67,6 +67,10 @@ class RequestModel(_DeferredModel):
         return given
 
 
+class NoArguments(RequestModel):
+    """The request of a use case that takes nothing."""
+
+
 class ResultModel(_DeferredModel):
     """The result of a use case. A field with a default is optional in its schema."""
 

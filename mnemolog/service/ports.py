@@ -10,9 +10,11 @@ from typing import TypeVar
 
 from mnemolog.domain.ports.audit import Audits
 from mnemolog.domain.ports.queries import Queries
+from mnemolog.domain.ports.retention import Sweeps
 from mnemolog.domain.ports.search import Search
 from mnemolog.domain.ports.usage import Action, Usage, UsageScope
 from mnemolog.projections.provenance import Provenance
+from mnemolog.projections.retention_index import StoreDue
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context
 from mnemolog.service.edge import CommandEnds
@@ -38,6 +40,8 @@ class Ports:
     entropy: Callable[[int], bytes]
     recorder: Recorder | None = None
     people: ErasablePeople
+    due: StoreDue
+    sweeps: Sweeps
     command_ends: CommandEnds
     open_usage: Callable[[], AbstractAsyncContextManager[Usage]]
     search_texts: bool = True

@@ -12,6 +12,7 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.service.answers import Answers
 from mnemolog.service.context import Context
 from mnemolog.service.conversations import Conversations
+from mnemolog.service.credentials import Credentials
 from mnemolog.service.erasure import Erasures
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.learner import Learner
@@ -21,6 +22,7 @@ from mnemolog.service.models import parse_request
 from mnemolog.service.people import People
 from mnemolog.service.ports import Ports
 from mnemolog.service.recall import Recall
+from mnemolog.service.retention import Retention
 from mnemolog.service.undo import Undos
 from mnemolog.service.use_case import Signature, read_signature
 
@@ -36,6 +38,8 @@ class Services:
     answers: Answers
     people: People
     erasures: Erasures
+    retention: Retention
+    credentials: Credentials
 
     def __init__(self, ports: Ports, learner: Learner | None = None) -> None:
         self.ports = ports
@@ -47,6 +51,8 @@ class Services:
         self.answers = Answers(ports)
         self.people = People(ports)
         self.erasures = Erasures(ports)
+        self.retention = Retention(ports)
+        self.credentials = Credentials(ports)
 
     async def call(self, ctx: Context, operation: str, arguments: Mapping[str, Any]) -> BaseModel | None:
         """Run a use case by its name, with arguments as JSON has them. Raises ServiceError, Unavailable."""

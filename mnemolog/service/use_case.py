@@ -36,9 +36,9 @@ class Signature(NamedTuple):
     rights: tuple[Right, ...]
 
 
-def use_case(*rights: Right) -> Callable[[Method], Method]:
-    """Mark a method as a use case for callers with one of `rights`, by default persons and programs."""
-    needed = rights or ("person", "program")
+def use_case(*rights: Right, anybody: bool = False) -> Callable[[Method], Method]:
+    """Mark a method as a use case for callers with one of `rights`, by default persons and programs, or `anybody`."""
+    needed = () if anybody else rights or ("person", "program")
 
     def decorate(method: Method) -> Method:
         @wraps(method)

@@ -27,13 +27,25 @@ from mnemolog.domain.aggregates.retirement import ExpiryTarget, RetireExpired
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.erasure.ranges import EraseRange, EraseTarget
 from mnemolog.domain.idempotency import WORKERS
-from mnemolog.domain.ports.retention import Category, Due, DueRecord, DueTimer, HiddenRecord, Policy
-from mnemolog.domain.ports.usage import Usage, UsageFilter, get_hour_start
+from mnemolog.domain.ports.retention import (
+    CATEGORIES,
+    USAGE,
+    Category,
+    Due,
+    DueRecord,
+    DueTimer,
+    HiddenRecord,
+    OnSwept,
+    Policy,
+    cutoff_of,
+    find_due_usage,
+)
+from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.ids import proposal_id, slot_in
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
-from mnemolog.domain.values.times import DAY, SECOND
+from mnemolog.domain.values.times import SECOND
 
 ACTOR = f"{WORKERS}retention"
 BATCH = 30
@@ -45,14 +57,10 @@ _REST = 3_600.0
 """Seconds until something under a legal hold is proposed again."""
 _RANGE = 20
 """Facts that a proposal erases at once; the eraser removes the rest."""
-USAGE = "usage records"
-CATEGORIES: tuple[Category, ...] = ("memories", "messages")
 _KINDS: dict[Category, Literal["memory", "message"]] = {"memories": "memory", "messages": "message"}
 
 Propose = Callable[[Sequence[Envelope]], Awaitable[Sequence[Outcome]]]
 """Publishes commands and returns their outcomes in order, once reads show them. Raises Unavailable."""
-Reported = Callable[[str, str, int], None]
-"""Called with (tenant, category, number just done), for example for a progress bar."""
 T = TypeVar("T", DueRecord, DueTimer, HiddenRecord)
 
 
@@ -103,7 +111,7 @@ class Retention:
         *,
         usage: Usage | None = None,
         rate: float = 10_000.0,
-        reported: Reported = lambda *_: None,
+        reported: OnSwept = lambda *_: None,
     ) -> None:
         """`due` finds what is due, `propose` publishes commands; `rate` is the limit in proposals per second."""
         self._due = due
@@ -125,18 +133,6 @@ class Retention:
                         await self._expire(partition, policy.tenant, category, as_of, report)
                 await self._expire_usage(policy.tenant, as_of, report)
         return report
-
-    async def preview(self, as_of: int, tenant: str | None = None) -> dict[tuple[str, str], int]:
-        """Count what `sweep` would expire, without proposing anything."""
-        counts: dict[tuple[str, str], int] = {}
-        for policy in await self._due.policies():
-            for category in CATEGORIES:
-                cutoff = cutoff_of(policy, category, as_of)
-                if cutoff is not None and tenant in {None, policy.tenant}:
-                    counts[policy.tenant, category] = await self._due.count_older(policy.tenant, category, cutoff)
-            if tenant in {None, policy.tenant} and self._usage and (old := find_due_usage(policy, as_of)):
-                counts[policy.tenant, USAGE] = await self._usage.count(old)
-        return counts
 
     async def tick(self, as_of: int) -> RetentionReport:
         """Execute due lifecycle strategies, and begin to erase what has been hidden for longer than the grace."""
@@ -297,19 +293,3 @@ def _retire_expired(memory: str, cutoff: int) -> Command:
 
 def _erase_retired(memory: str, cutoff: int) -> Command:
     return EraseRange(target=EraseTarget(kind="memory", id=memory, cutoff=cutoff))
-
-
-def cutoff_of(policy: Policy, category: Category, as_of: int) -> int | None:
-    """Return the instant (µs) before which records of a category expire, or None if they are kept for ever."""
-    days = policy.memories if category == "memories" else policy.messages
-    return None if days is None else max(0, as_of - days * DAY)
-
-
-def find_due_usage(policy: Policy, as_of: int) -> UsageFilter | None:
-    """Return which usage records a tenant's policy does not keep, or None if it keeps all.
-
-    A record whose hour has not ended waits for the next sweep.
-    """
-    if policy.usage is None:
-        return None
-    return UsageFilter(policy.tenant, before=min(max(0, as_of - policy.usage * DAY), get_hour_start(as_of)))

@@ -43,7 +43,3 @@ class Oversight(Protocol):
     async def principals(self, tenant: str) -> Sequence[Json]:
         """Return the valid credentials, with the names that facts and usage records use for them."""
         ...
-
-    async def sweep(self, tenant: str) -> Json:
-        """Return when the next nightly sweep is, and what it would delete of today's data."""
-        ...

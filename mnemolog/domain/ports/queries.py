@@ -341,8 +341,8 @@ class Queries(Protocol):
         """Return the sessions of a space that wait for the extraction of memories, the longest wait first."""
         ...
 
-    async def count_older(self, tenant: str, category: Category, before: int) -> int:
-        """Count a tenant's memories or messages that were created before a time."""
+    async def count_older(self, tenant: str, category: Category, before: int, invoker: str | None = None) -> int:
+        """Count a tenant's or a person's memories or messages that were created before a time, and are not hidden."""
         ...
 
     async def live(self, tenant: str, kind: ThingKind, identifier: str) -> bool:
@@ -379,12 +379,16 @@ class Queries(Protocol):
         """Return the valid API token with this hash."""
         ...
 
-    async def all_clients(self, tenant: str) -> Sequence[ClientRow]:
-        """Return the valid clients of a tenant."""
+    async def all_clients(self, tenant: str | None = None) -> Sequence[ClientRow]:
+        """Return the valid clients of a tenant, or of all."""
         ...
 
-    async def all_tokens(self, tenant: str) -> Sequence[TokenRow]:
-        """Return the valid API tokens of a tenant."""
+    async def all_tokens(self, tenant: str | None = None) -> Sequence[TokenRow]:
+        """Return the valid API tokens of a tenant, or of all."""
+        ...
+
+    async def all_keys(self) -> Sequence[KeyRow]:
+        """Return the valid keys of all tenants."""
         ...
 
     async def key(self, tenant: str, identifier: str) -> KeyRow | None:

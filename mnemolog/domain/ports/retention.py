@@ -5,11 +5,21 @@ Times are µs since 1970. Pages are ordered by time; `skip` passes over items th
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, NamedTuple, Protocol
 
+from mnemolog.domain.ports.usage import UsageFilter, get_hour_start
+from mnemolog.domain.values.times import DAY
+
 Category = Literal["memories", "messages"]
+CATEGORIES: tuple[Category, ...] = ("memories", "messages")
+USAGE = "usage records"
+"""The third category in the counts of a sweep."""
 HiddenKind = Literal["memory", "session", "event", "space", "owner"]
+SweptCounts = Mapping[tuple[str, str], int]
+"""Numbers of records by tenant and category."""
+OnSwept = Callable[[str, str, int], None]
+"""Called with (tenant, category, number just done), for example for a progress bar."""
 
 
 class Policy(NamedTuple):
@@ -77,10 +87,6 @@ class Due(Protocol):
         """Return a tenant's records that were created before a time, oldest first."""
         ...
 
-    async def count_older(self, tenant: str, category: Category, before: int) -> int:
-        """Count these records in all partitions."""
-        ...
-
     async def timers(self, partition: int, kind: str, until: int, skip: int, limit: int) -> Sequence[DueTimer]:
         """Return the sessions or memories with a timer of this type that is due at a time."""
         ...
@@ -96,3 +102,35 @@ class Due(Protocol):
     async def count_hidden(self, partition: int) -> int:
         """Count what is hidden but not yet erased."""
         ...
+
+
+class Sweeps(Protocol):
+    """The sweeps of a deployment, for the use cases of retention."""
+
+    def find_next(self, now: int) -> int:
+        """Return the time of the next nightly sweep."""
+        ...
+
+    async def run(self, as_of: int, tenant: str | None, on_swept: OnSwept) -> tuple[SweptCounts, SweptCounts]:
+        """Sweep all tenants or one; return what was deleted and what was refused."""
+        ...
+
+    async def find_unpurged(self) -> Sequence[tuple[str, int, int | None]]:
+        """Return the places that may contain erased data, each with an amount and since when."""
+        ...
+
+
+def cutoff_of(policy: Policy, category: Category, as_of: int) -> int | None:
+    """Return the instant (µs) before which records of a category expire, or None if they are kept for ever."""
+    days = policy.memories if category == "memories" else policy.messages
+    return None if days is None else max(0, as_of - days * DAY)
+
+
+def find_due_usage(policy: Policy, as_of: int) -> UsageFilter | None:
+    """Return which usage records a tenant's policy does not keep, or None if it keeps all.
+
+    A record whose hour has not ended waits for the next sweep.
+    """
+    if policy.usage is None:
+        return None
+    return UsageFilter(policy.tenant, before=min(max(0, as_of - policy.usage * DAY), get_hour_start(as_of)))

@@ -8,10 +8,7 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from mnemolog.domain.aggregates.maintenance import CompleteExtraction, ExtractedTarget
-from mnemolog.domain.ports.retention import Category
-from mnemolog.domain.ports.usage import UsageFilter, get_hour_start
 from mnemolog.domain.values.schema import dump_given, nonempty
-from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.datarobot.common import (
@@ -29,29 +26,19 @@ from mnemolog.gateway.responses import answer, answer_no_content
 from mnemolog.gateway.sap.handlers import RETENTION
 from mnemolog.service.erasure import Erasure, ErasurePreview, ErasureRequest
 from mnemolog.service.models import parse_request
+from mnemolog.service.retention_models import PolicyDays
 
 _TENANT_SECONDS = 5.0
-_CATEGORIES: tuple[tuple[Category, str], ...] = (("memories", "memory_days"), ("messages", "message_days"))
 ERASURE = Shape(ErasureRequest, {"kind": "kind", "id": "id", "agentID": "agent", "invokerID": "invoker"})
 
 
 async def preview(call: Call) -> Response:
     """Count what a policy would delete if the sweep ran now. Missing fields keep the current setting."""
-    wanted = take(RETENTION, await parsing.parse_body(call)).model_dump(exclude_unset=True)
-    tenant, now = call.principal.tenant, call.ports.clock()
-    known = dict(await call.ports.queries.policy(tenant))
-    counts: dict[str, int | str] = {"asOf": to_text(now)}
-    for category, field in _CATEGORIES:
-        days = wanted.get(field, known[field])
-        cutoff = None if days is None else max(0, now - days * DAY)
-        counts[category] = 0 if cutoff is None else await call.ports.queries.count_older(tenant, category, cutoff)
-    days = wanted.get("usage_log_days", known["usage_log_days"])
-    counts["usageLogs"] = 0
-    if days is not None and call.gateway.usage is not None:
-        old = UsageFilter(tenant, before=min(max(0, now - days * DAY), get_hour_start(now)))
-        counts["usageLogs"], _ = await call.gateway.usage(old, 1)
-    call.record_usage("count", sum(count for count in counts.values() if isinstance(count, int)))
-    return answer(counts)
+    days = take(RETENTION, await parsing.parse_body(call)).model_dump(exclude_unset=True)
+    counts = await call.services.retention.preview(call.context, PolicyDays(**days))
+    return answer(
+        {"asOf": counts.as_of, "memories": counts.memories, "messages": counts.messages, "usageLogs": counts.usage_logs}
+    )
 
 
 async def preview_erasure(call: Call) -> Response:

@@ -28,7 +28,7 @@ _WELL, _WATCH, _BROKEN = "well", "watch", "broken"
 
 async def show_overview(call: Call) -> Response:
     """Return the server's state, the amount of the tenant's data, and what the next sweep will delete."""
-    oversight, tenant, queries = _require_oversight(call), call.principal.tenant, call.ports.queries
+    tenant, queries = call.principal.tenant, call.ports.queries
     reasons = await call.ports.ready()
     behind = call.ports.search.explain_lag()
     checks = [
@@ -48,7 +48,14 @@ async def show_overview(call: Call) -> Response:
         }
     worst = max((one["status"] for one in checks), key=(_WELL, _WATCH, _BROKEN).index)
     call.record_usage("count", sum(counts.values()))
-    return answer({"status": worst, "checks": checks, "counts": counts, "nextSweep": await oversight.sweep(tenant)})
+    return answer(
+        {
+            "status": worst,
+            "checks": checks,
+            "counts": counts,
+            "nextSweep": await call.services.retention.describe_next_sweep(call.context),
+        }
+    )
 
 
 async def show_erasures(call: Call) -> Response:

@@ -24,8 +24,9 @@ from mnemolog.gateway.sap.odata import MEMORY_FIELDS, MESSAGE_FIELDS, parse_list
 from mnemolog.service.conversation_models import MessageId
 from mnemolog.service.errors import not_found_error
 from mnemolog.service.memory_models import ExpectedEntry
-from mnemolog.service.models import parse_metadata
+from mnemolog.service.models import NoArguments, parse_metadata
 from mnemolog.service.ownership import normalize_id
+from mnemolog.service.retention_models import PolicyChange, RetentionPolicy
 
 
 class SearchRequest(BaseModel):
@@ -134,14 +135,13 @@ async def list_messages(call: Call) -> Response:
 
 async def read_retention(call: Call) -> Response:
     """Show the tenant's retention policy, which exists from the start."""
-    return answer(await _format_retention(call))
+    return _render_policy(await call.services.retention.get(call.context, NoArguments()))
 
 
 async def update_retention(call: Call) -> Response:
     """Change the tenant's retention policy."""
-    change = take(RETENTION, await parsing.parse_body(call))
-    await call.send(policy.SetRetention(target=policy.Tenant(), parts=(change,)), "policy")
-    return answer(await _format_retention(call))
+    days = take(RETENTION, await parsing.parse_body(call)).model_dump(exclude_unset=True)
+    return _render_policy(await call.services.retention.update(call.context, PolicyChange(**days)))
 
 
 # ---- rows on the wire ------------------------------------------------------------------------------------------------
@@ -183,13 +183,14 @@ def _unquote_id(call: Call) -> str:
     return text[1:-1] if len(text) > 1 and text[0] == text[-1] == "'" else text
 
 
-async def _format_retention(call: Call) -> dict[str, Any]:
-    row = await call.ports.queries.policy(call.principal.tenant)
-    times = {"createTimestamp": row["created"], "updateTimestamp": row["updated"]}
-    return {
-        "id": 1,
-        "messageDays": row["message_days"],
-        "memoryDays": row["memory_days"],
-        "usageLogDays": row["usage_log_days"],
-        **{name: None if at is None else to_text(at) for name, at in times.items()},
-    }
+def _render_policy(kept: RetentionPolicy) -> Response:
+    return answer(
+        {
+            "id": 1,
+            "messageDays": kept.message_days,
+            "memoryDays": kept.memory_days,
+            "usageLogDays": kept.usage_log_days,
+            "createTimestamp": kept.created,
+            "updateTimestamp": kept.updated,
+        }
+    )

@@ -8,19 +8,17 @@ from collections.abc import Awaitable, Callable, Sequence
 from mnemolog.domain.aggregates.access import Right, client_rights, token_rights
 from mnemolog.domain.ports.audit import InvalidQuestion
 from mnemolog.domain.ports.oversight import ErasuresPage
-from mnemolog.domain.ports.retention import Category
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.ports.usage import LastUse, last_uses
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in
 from mnemolog.domain.values.schema import Json
-from mnemolog.domain.values.times import DAY, SECOND, to_text
+from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.projections.owned import Source, merge_pages
 from mnemolog.projections.people import Note
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.views import keys
 from mnemolog.runtime.console.receipts import ErasureReceipts
-from mnemolog.runtime.settings.nightly import NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.person_erasure import ErasablePeople
 
@@ -126,18 +124,6 @@ class StoreOversight:
             }
             for actor, created, user, rights in sorted(found, key=lambda one: one[0])
         ]
-
-    async def sweep(self, tenant: str) -> Json:
-        """Return the time of the next sweep, and what it will delete."""
-        at = NightlySchedule(self._settings.retention_at, self._settings.retention_zone).last(self._clock() + DAY)
-        policy, counts = await self._queries.policy(tenant), dict[str, int]()
-        kept: tuple[tuple[Category, int | None], ...] = (
-            ("memories", policy["memory_days"]),
-            ("messages", policy["message_days"]),
-        )
-        for what, days in kept:
-            counts[what] = 0 if days is None else await self._due.count_older(tenant, what, max(0, at - days * DAY))
-        return {"at": to_text(at), **counts}
 
 
 def _parse_cursor(tenant: str, cursor: str) -> tuple[int, str]:

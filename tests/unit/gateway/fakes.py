@@ -46,8 +46,10 @@ from mnemolog.domain.values.schema import Json, dump_given
 from mnemolog.gateway import Gateway, GatewaySettings, create_app
 from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.projections.provenance import Provenance
+from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.service.bus import CommandBus, propose_each
+from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.service.ports import Ports
 from mnemolog.service.services import Services
 from tests.doubles.store import MemoryStore
@@ -327,10 +329,11 @@ class World:
         """Return every session of a space."""
         return await self.sessions(tenant, space, SessionFilter(), skip, limit)
 
-    async def count_older(self, tenant: str, category: Category, before: int) -> int:
+    async def count_older(self, tenant: str, category: Category, before: int, invoker: str | None = None) -> int:
         """Count all of a category; what was asked for is in `filters`."""
         self.filters.append((category, before))
-        return await (self.count_memories if category == "memories" else self.count_messages)(tenant, Filter())
+        count = self.count_memories if category == "memories" else self.count_messages
+        return await count(tenant, Filter(invoker=invoker))
 
     async def live(self, tenant: str, kind: str, identifier: str) -> bool:
         """Tell whether something is there."""
@@ -453,8 +456,9 @@ class Server:
         self.given = 0
         told = {"token_key": KEY, "write_wait": 0.2, "position_wait": 0.1, **settings}
         http = GatewaySettings(**told)
+        bus = CommandBus(propose_each(lambda envelope: self.world.submit(envelope)), self._entropy)  # noqa: PLW0108 -- tests replace it
         ports = Ports(
-            bus=CommandBus(propose_each(lambda envelope: self.world.submit(envelope)), self._entropy),  # noqa: PLW0108 -- tests replace it
+            bus=bus,
             queries=self.world,
             provenance=Provenance(MemoryStore()),
             search=self.world,
@@ -463,7 +467,9 @@ class Server:
             clock=lambda: self.now,
             entropy=self._entropy,
             recorder=recorder,
-            people=people,
+            people=people or ErasablePeople(bus, MemoryStore()),
+            due=StoreDue(MemoryStore()),
+            sweeps=None,
             command_ends=command_ends,
             open_usage=lambda: nullcontext(MemoryUsage()),
         )

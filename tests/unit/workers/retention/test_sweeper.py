@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -19,11 +20,14 @@ from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.records import START
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
-from mnemolog.domain.values.times import DAY, SECOND
+from mnemolog.domain.values.times import DAY, SECOND, to_text
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.views import keys
+from mnemolog.runtime.operator import operator_context
+from mnemolog.service.retention_models import SweepRequest
+from mnemolog.service.services import Services
 from mnemolog.workers.retention import sweeper as module
 from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.retention.sweeper import USAGE, Retention, RetentionReport
@@ -33,6 +37,7 @@ from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
 from tests.doubles.store import MemoryStore
 from tests.doubles.usage import MemoryUsage
+from tests.erasure.services import make_services
 from tests.given import NOON
 
 pytestmark = pytest.mark.unit
@@ -62,6 +67,14 @@ class Deployment:
     def worker(self) -> Retention:
         """Return another worker of this deployment."""
         return Retention(StoreDue(self.store), self.propose, self.rules, bytes, usage=self.usage, rate=1e9)
+
+    def preview(self, as_of: int, tenant: str | None = None) -> dict[tuple[str, str], int]:
+        """Return what a dry run of the use case counts."""
+        ports = make_services(self.propose, self.log, self.store, 1, usage=self.usage).ports
+        services = Services(replace(ports, due=StoreDue(self.store)))
+        request = SweepRequest(as_of=to_text(as_of), tenant=tenant, dry_run=True)
+        sweep = asyncio.run(services.retention.sweep(operator_context(""), request))
+        return {(row.tenant, row.category): row.count for row in sweep.records}
 
     def read(self, at: int, tenant: str = TENANT) -> None:
         """Note in the usage log that somebody has read something at an instant."""
@@ -228,7 +241,7 @@ def test_usage_logs_are_kept_by_the_same_sentences(deployment: Deployment) -> No
     deployment.say(wishes.set_retention(usage_log_days=None))
     assert deployment.sweep(NOON + 32 * DAY) == {}
     deployment.say(wishes.set_retention(usage_log_days=30))
-    assert asyncio.run(deployment.retention.preview(NOON + 32 * DAY)) == {**swept, (TENANT, "memories"): 0}
+    assert deployment.preview(NOON + 32 * DAY) == {**swept, (TENANT, "memories"): 0}
     assert deployment.sweep(NOON + 32 * DAY) == swept
     deployment.say(wishes.set_retention(usage_log_days=120))
     assert deployment.sweep(NOON + 119 * DAY) == {}
@@ -369,9 +382,9 @@ def test_a_preview_counts_and_proposes_nothing(deployment: Deployment) -> None:
     deployment.say(wishes.set_retention(memory_days=10, message_days=1))
     sent = len(deployment.sent)
     for days, count in ((10, 0), (11, 1), (17, 7), (100, 20)):
-        counts = asyncio.run(deployment.retention.preview(NOON + days * DAY))
+        counts = deployment.preview(NOON + days * DAY)
         assert counts == {(TENANT, "memories"): count, (TENANT, "messages"): 0}
-    assert asyncio.run(deployment.retention.preview(NOON, "bolt")) == {}
+    assert deployment.preview(NOON, "bolt") == {}
     assert len(deployment.sent) == sent
 
 
@@ -380,10 +393,10 @@ def test_what_an_erasure_hides_is_passed_over(deployment: Deployment, monkeypatc
     monkeypatch.setattr(module, "BATCH", 2)
     at = filled(deployment, 9)
     deployment.say(wishes.erase_owner(invoker="i0"))
-    assert deployment.sweep(at) == {(TENANT, "memories"): 6}
+    assert deployment.preview(at) == deployment.sweep(at) == {(TENANT, "memories"): 6}
     assert deployment.memories() == []
     deployment.erase_on()
-    assert asyncio.run(deployment.retention.preview(at)) == {(TENANT, "memories"): 0}
+    assert deployment.preview(at) == {(TENANT, "memories"): 0}
 
 
 # ---- timers and graces -----------------------------------------------------------------------------------------------

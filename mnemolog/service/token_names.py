@@ -10,24 +10,24 @@ import re
 from itertools import combinations_with_replacement
 
 from mnemolog.projections.people import StorePeople
-from mnemolog.runtime.settings.settings import BadConfiguration
+from mnemolog.service.errors import invalid_argument
 
 _VALID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
 _WHY = "a token's name stays in the log when a person is erased"
 
 
 async def make_token_id(people: StorePeople, tenant: str, name: str, user: str | None) -> str:
-    """Return the id of a token with this name. Raises BadConfiguration if it is invalid, or may tell of a person."""
+    """Return the id of a token with this name. Raises ServiceError if it is invalid, or may tell of a person."""
     identifier = "-".join(name.split())
     if user is not None:
-        message = f"a token with --user takes no --name: {_WHY}. The console shows it as this person's token"
+        message = f"must be left out for a person's token: {_WHY}. The console shows it as this person's token"
     elif not _VALID.fullmatch(identifier):
-        message = "--name must be up to 40 ASCII letters, digits, dots, hyphens or underscores, such as support-bot"
+        message = "must be up to 40 ASCII letters, digits, dots, hyphens or underscores, such as support-bot"
     elif person := await _find_person(people, tenant, identifier):
-        message = f"--name refers to the person {person!r}, and {_WHY}: name it after the program that uses it"
+        message = f"refers to the person {person!r}, and {_WHY}: name it after the program that uses it"
     else:
         return identifier
-    raise BadConfiguration(message)
+    raise invalid_argument(message, "name")
 
 
 async def _find_person(people: StorePeople, tenant: str, name: str) -> str | None:

@@ -1,0 +1,47 @@
+"""Implements the port `Sweeps` with the retention worker, for a sweep that does not wait for the night."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+
+from mnemolog.domain.ports.retention import Due, OnSwept, SweptCounts
+from mnemolog.domain.values.times import DAY
+from mnemolog.runtime.ports import Deployment
+from mnemolog.runtime.settings.nightly import NightlySchedule
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.bus import Propose
+from mnemolog.workers.retention.sweeper import Retention
+
+
+class DeploymentSweeps:
+    """The port `Sweeps` for a deployment."""
+
+    def __init__(self, settings: Settings, deployment: Deployment, due: Due, propose: Propose) -> None:
+        self._settings = settings
+        self._deployment = deployment
+        self._due = due
+        self._propose = propose
+
+    def find_next(self, now: int) -> int:
+        """Return the time (µs) of the next nightly sweep."""
+        return NightlySchedule(self._settings.retention_at, self._settings.retention_zone).last(now + DAY)
+
+    async def run(self, as_of: int, tenant: str | None, on_swept: OnSwept) -> tuple[SweptCounts, SweptCounts]:
+        """Sweep all tenants or one; return what was deleted and what was refused."""
+        async with self._deployment.usage() as usage:
+            worker = Retention(
+                self._due,
+                self._propose,
+                self._settings.rules(),
+                secrets.token_bytes,
+                usage=usage,
+                rate=float(self._settings.retention_rate),
+                reported=on_swept,
+            )
+            report = await worker.sweep(as_of, tenant)
+        return report.done, report.refused
+
+    async def find_unpurged(self) -> Sequence[tuple[str, int, int | None]]:
+        """Return the places that may contain erased data, each with an amount and since when (µs)."""
+        return await self._deployment.find_unpurged()

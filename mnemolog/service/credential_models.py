@@ -1,0 +1,86 @@
+"""Requests and results of the use cases of credentials."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from pydantic import Field
+
+from mnemolog.domain.aggregates.access import CredentialId, Label, Microseconds, ProgramRight, PublicKey
+from mnemolog.domain.values.schema import Json, Name
+from mnemolog.service.models import RequestModel, ResultModel
+
+CredentialKind = Literal["clients", "tokens", "keys"]
+
+
+class TokenRequest(RequestModel):
+    """An API token to create: a program's, which may have a `name`, or the token of one `user`."""
+
+    name: str | None = None
+    user: Name | None = None
+    roles: list[ProgramRight] = Field(default_factory=list)
+    ends: Microseconds | None = None
+
+
+class IssuedToken(ResultModel):
+    """A new API token. It is told only here."""
+
+    id: str
+    token: str
+    tenant: str
+    user: str | None
+
+
+class ClientRequest(RequestModel):
+    """An OAuth2 client to create. With `identity_zone`, the host of a token request names a subscriber tenant."""
+
+    id: CredentialId | None = None
+    roles: list[ProgramRight] = Field(default_factory=list)
+    admin: bool = True
+    identity_zone: Label | None = None
+    subscribers: list[Label] | None = None
+    ends: Microseconds | None = None
+
+
+class IssuedClient(ResultModel):
+    """A new OAuth2 client. Its secret is told only here."""
+
+    id: str
+    secret: str
+    tenant: str
+
+
+class KeyRequest(RequestModel):
+    """The public half of a key that signs the commands of an actor. Its holder keeps the other half."""
+
+    id: CredentialId
+    actor: Name
+    public_key: PublicKey
+
+
+class CredentialQuery(RequestModel):
+    """Which credentials of all tenants; with `user`, only the tokens of this person."""
+
+    kind: CredentialKind
+    user: str | None = None
+
+
+class CredentialList(ResultModel):
+    """Valid credentials, with the fields of their facts except for hashes. Times are in µs."""
+
+    items: list[Json]
+
+
+class CredentialRef(RequestModel):
+    """A credential by its id; `tenant` is needed only if several tenants have one with this id."""
+
+    kind: CredentialKind
+    id: str
+    tenant: str | None = None
+
+
+class Revoked(ResultModel):
+    """The id of a credential that was revoked, and its tenant."""
+
+    revoked: str
+    tenant: str
