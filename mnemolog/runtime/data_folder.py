@@ -23,7 +23,7 @@ from mnemolog.domain.values.errors import Fenced, FolderInUse, Unavailable
 from mnemolog.domain.values.times import to_text
 from mnemolog.files import FileLock, identify_file
 from mnemolog.runtime.process.clock import EARLIEST, check_clock_against_log, now
-from mnemolog.runtime.process.file_system import detect_network_type
+from mnemolog.runtime.process.file_system import detect_host_share_type, detect_network_type
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.sqlite import SqliteLog, connect, corruption_error
 from mnemolog.workers.usage.sqlite import SqliteUsage
@@ -56,6 +56,11 @@ class Folder:
         return self.path / "mnemolog.db"
 
     @property
+    def write_ahead_log(self) -> Path:
+        """The file with the newest commits, which exists while the database is open and after a crash."""
+        return self.path / "mnemolog.db-wal"
+
+    @property
     def vectors(self) -> Path:
         """The folder of the vector index."""
         return self.path / "vectors"
@@ -71,8 +76,22 @@ class Folder:
         return self.path / "usage-erasures"
 
     def pin(self) -> None:
-        """Remember which database and lock this process has open: writing to them still works once they are deleted."""
-        self._pinned = {path: found for path in (self.database, self.sequencing_lock) if (found := identify_file(path))}
+        """Remember which files this process has open: writing to them still works once they are deleted."""
+        paths = (self.database, self.write_ahead_log, self.path / "mnemolog.db-shm", self.sequencing_lock)
+        self._pinned = {path: identity for path in paths if (identity := identify_file(path))}
+
+    def unpin_log(self) -> None:
+        """Forget the write-ahead log and its index, which the last connection removes when it closes."""
+        self._pinned = {path: identity for path, identity in self._pinned.items() if path.suffix in {".db", ".lock"}}
+
+    def has_lost_only_log(self) -> bool:
+        """Return whether the database is in place, but its write-ahead log is gone and nobody has written a new one."""
+
+        def is_in_place(path: Path) -> bool:
+            return identify_file(path) == self._pinned.get(path)
+
+        log = self.write_ahead_log
+        return is_in_place(self.database) and not is_in_place(log) and not (log.exists() and log.stat().st_size)
 
     def is_removed(self) -> bool:
         """Return whether a pinned file has been deleted, moved or replaced."""
@@ -81,7 +100,7 @@ class Folder:
     def require_in_place(self) -> None:
         """Raise Fenced if the folder `is_removed`."""
         if self.is_removed():
-            message = f"the data folder {self.path}, its database or its lock was removed or replaced while it was open"
+            message = f"the data folder {self.path}, or a file in it, was removed or replaced while it was open"
             raise Fenced(message)
 
     def log(self) -> SqliteLog:
@@ -124,9 +143,15 @@ class Folder:
             raise corruption_error(self.database, "the folder has been served before, but the file is gone or empty")
 
     def _check_place(self) -> None:
-        """Refuse to create a log on a network file system. An existing one may be used, with a warning."""
+        """Refuse to create a log on a network file system. Warn of an existing one, and of other unsafe places."""
         with self.translate_errors():
-            kind = detect_network_type(self.path)
+            kind, shared_kind = detect_network_type(self.path), detect_host_share_type(self.path)
+        if shared_kind:
+            _warn_once(
+                f"the data folder {self.path} is shared between a virtual machine and its host ({shared_kind}), where"
+                " SQLite's locks are unreliable and the database can be damaged; in Docker or Podman use a named"
+                " volume, and in WSL a folder under your Linux home. `mnemolog backup` and `restore` move the data"
+            )
         if not kind:
             return
         message = (
@@ -145,7 +170,7 @@ class Folder:
         """
         if not self.database.exists():
             return
-        ahead = self.database.with_name(self.database.name + "-wal")
+        ahead = self.write_ahead_log
         with closing(sqlite3.connect(self.database, isolation_level=None)) as database:
             database.execute("BEGIN")
             (pages,), (page,) = (database.execute(f"PRAGMA page_{what}").fetchone() for what in ("count", "size"))

@@ -24,6 +24,7 @@ from mnemolog.domain.values.times import DAY
 from mnemolog.workers.log import sqlite_scrub
 from mnemolog.workers.log.sqlite_checkpoint import can_checkpoint_concurrently, cut_off, fold
 from mnemolog.workers.log.sqlite_expiry import OLDEST_COMMAND, OLDEST_OUTCOME, shorten
+from mnemolog.workers.log.sqlite_locks import GuardedConnection
 from mnemolog.workers.log.sqlite_packing import pack_headers, pack_outcome, unpack_headers, unpack_outcome
 
 _SCHEMA = """
@@ -63,7 +64,9 @@ def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connec
     checkpoints a long write-ahead log if that is safe with this version of SQLite, or if the connection is `alone` on
     the file.
     """
-    database = sqlite3.connect(path, isolation_level=None, check_same_thread=False, timeout=30)
+    database = sqlite3.connect(
+        path, isolation_level=None, check_same_thread=False, timeout=30, factory=GuardedConnection
+    )
     try:
         database.execute("PRAGMA journal_mode=WAL")
         database.execute(f"PRAGMA synchronous={'FULL' if durable else 'NORMAL'}")
@@ -82,6 +85,7 @@ def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connec
         database.close()
         message = f"{path} has format {version}; this version of mnemolog reads up to format {FORMAT}"
         raise Corrupt(message)
+    database.guard(path)
     return database
 
 
@@ -279,6 +283,10 @@ class SqliteLog:
             for connection in (self._durable, self._quick):
                 connection.execute(f"PRAGMA busy_timeout={_WAIT}")
         return done
+
+    async def checkpoint(self) -> None:
+        """Copy the write-ahead log into the database file, waiting for readers that are in the way."""
+        self._durable.execute("PRAGMA wal_checkpoint(FULL)").fetchall()
 
     async def copies(self) -> bool:
         """Return whether pages may contain copies of rows that were erased since the file was last rewritten."""

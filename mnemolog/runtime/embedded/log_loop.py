@@ -16,11 +16,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
+import sqlite3
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent import futures
+from contextlib import suppress
 from functools import partial
 
 from mnemolog.domain.codec import Encode, Envelope, encode_command
@@ -42,7 +44,7 @@ from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.full_disk import DISK_ERRORS, skip_if_disk_full
-from mnemolog.runtime.process.threads import join_thread
+from mnemolog.runtime.process.threads import join_thread, run_blocking
 from mnemolog.runtime.process.watermark import Watermark
 from mnemolog.runtime.retention.remains import NotPurged
 from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser
@@ -149,6 +151,8 @@ class LogLoop:
         self._stopping.set()
         self._inbox.wake()
         join_thread(self._thread, "the log to be closed")
+        if self.failed is not None:
+            run_blocking(self.store.close())  # only now, because other threads read it until they are stopped
 
     def finish_erasures(self) -> int:
         """Block until the eraser is done and the database has no trace of what it took. Raises Unavailable.
@@ -255,7 +259,18 @@ class LogLoop:
         finally:
             self._lock_watch.stop()
             self._folding.stop()  # always, because a remaining thread would keep the process alive
+            if self.failed is not None:
+                asyncio.run(self._abandon())
             self._started.set()
+
+    async def _abandon(self) -> None:
+        """Close the files after a failure, so that the next opening in this process does not share stale ones."""
+        with suppress(sqlite3.Error, OSError):
+            if self._folder.has_lost_only_log():
+                await self.log.checkpoint()  # the acknowledged writes are still readable through our descriptor
+        await self._usage.close()
+        self._state_connection.close()
+        await self.log.close()
 
     async def _main(self) -> None:
         self._folding.start()
@@ -427,6 +442,7 @@ class LogLoop:
         with skip_if_disk_full():
             self._sequencing.save()
             self._usage_erasing.keep()
+        self._folder.unpin_log()
         await self._usage.close()
         await self.store.close()
         self._state_connection.close()

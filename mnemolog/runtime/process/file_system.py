@@ -1,4 +1,4 @@
-"""Detect network file systems, on which SQLite's write-ahead log does not work."""
+"""Detect file systems on which SQLite's write-ahead log does not work. Only Linux lists its mounts in a file."""
 
 from __future__ import annotations
 
@@ -28,10 +28,37 @@ _NETWORKED = frozenset(
         "smbfs",
     ]
 )
+_HOST_SHARES = frozenset(
+    [
+        "9p",
+        "drvfs",
+        "fakeowner",
+        "fuse.grpcfuse",
+        "fuse.osxfs",
+        "fuse.virtiofs",
+        "fuse.vmhgfs-fuse",
+        "prl_fs",
+        "v9fs",
+        "vboxsf",
+        "virtiofs",
+    ]
+)
+"""How Docker Desktop, Podman, WSL and other virtual machines mount a folder of their host."""
 
 
 def detect_network_type(path: Path, mounts: Path = _MOUNTS) -> str:
     """Return the type of the network file system that a path is on; empty if it is local or unknown."""
+    kind = _detect_type(path, mounts)
+    return kind if kind in _NETWORKED else ""
+
+
+def detect_host_share_type(path: Path, mounts: Path = _MOUNTS) -> str:
+    """Return the type of the file system if a virtual machine gets it from its host; otherwise empty."""
+    kind = _detect_type(path, mounts)
+    return kind if kind in _HOST_SHARES else ""
+
+
+def _detect_type(path: Path, mounts: Path) -> str:
     device = path.stat().st_dev
     if not hasattr(os, "major"):
         return ""
@@ -42,6 +69,5 @@ def detect_network_type(path: Path, mounts: Path = _MOUNTS) -> str:
     for line in lines:
         before, _, after = line.partition(" - ")
         if before.split(" ")[2:3] == [f"{os.major(device)}:{os.minor(device)}"]:
-            kind = after.split(" ")[0]
-            return kind if kind in _NETWORKED else ""
+            return after.split(" ")[0]
     return ""

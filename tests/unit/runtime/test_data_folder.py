@@ -141,7 +141,7 @@ def test_a_folder_that_is_written_to_is_not_taken_for_one_cut_short(
 
     def beside(*args: Any, **named: Any) -> sqlite3.Connection:
         asyncio.run(server.append(0, [CommandRecord("1", {}, b"long" * 5_000)]))
-        return sqlite3.Connection(*args, **named)
+        return named.pop("factory", sqlite3.Connection)(*args, **named)
 
     monkeypatch.setattr("mnemolog.runtime.data_folder.sqlite3.connect", beside)
     asyncio.run(folder.log().close())

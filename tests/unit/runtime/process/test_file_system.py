@@ -11,7 +11,7 @@ import pytest
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime import data_folder
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.process.file_system import detect_network_type
+from mnemolog.runtime.process.file_system import detect_host_share_type, detect_network_type
 
 pytestmark = pytest.mark.unit
 
@@ -42,3 +42,17 @@ def test_no_log_is_begun_on_a_network_file_system(
     monkeypatch.setattr(data_folder, "detect_network_type", lambda _: "nfs4")
     asyncio.run(Folder(tmp_path).log().close())
     assert "a second machine" in caplog.text
+
+
+@pytest.mark.parametrize("kind", ["virtiofs", "fuse.virtiofs", "9p", "fakeowner", "vboxsf"])
+def test_a_folder_of_a_virtual_machines_host_gets_a_warning_with_the_remedy(
+    tmp_path: Path, kind: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Docker Desktop, Podman and WSL mount it so. The folder still works, as it did in earlier releases."""
+    device = tmp_path.stat().st_dev
+    mounts = tmp_path / "mountinfo"
+    mounts.write_text(f"36 35 {os.major(device)}:{os.minor(device)} / /data rw - {kind} host rw\n")
+    monkeypatch.setattr(data_folder, "detect_host_share_type", lambda path: detect_host_share_type(path, mounts))
+    asyncio.run(Folder(tmp_path).log().close())
+    assert f"its host ({kind})" in caplog.text
+    assert "named volume" in caplog.text

@@ -1,0 +1,108 @@
+"""No acknowledged write depends on what else a process opens, or on a file that somebody has removed."""
+
+from __future__ import annotations
+
+import gc
+import os
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.runtime.data_folder import Folder
+
+pytestmark = pytest.mark.unit
+
+_READER = "import sqlite3, sys; d = sqlite3.connect(sys.argv[1]); d.execute('SELECT * FROM sqlite_master'); d.close()"
+_CRASHING_WRITER = """
+import os, subprocess, sys
+from pathlib import Path
+from mnemolog import Memory
+
+memory = Memory(sys.argv[1])
+memory.add("before", user="ann")
+for file in Path(sys.argv[1]).glob("mnemolog.db*"):
+    file.read_bytes()
+subprocess.run([sys.executable, "-c", sys.argv[2], sys.argv[1] + "/mnemolog.db"], check=True)
+memory.add("after", user="ann")
+assert len(memory.list(user="ann")) == 2
+os._exit(0)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _hashing_model(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+
+
+def read_in_other_process(folder: Path) -> None:
+    """Open and close the database with nothing but SQLite."""
+    subprocess.run([sys.executable, "-c", _READER, str(folder / "mnemolog.db")], check=True)
+
+
+def list_texts(folder: Path) -> set[str]:
+    """Return the texts of Ann's memories."""
+    with Memory(folder) as memory:
+        return {entry.text for entry in memory.list(user="ann")}
+
+
+def test_writes_survive_a_crash_after_the_program_has_read_its_own_files(tmp_path: Path) -> None:
+    """Reading them drops SQLite's locks, so that a plain reader would delete the write-ahead log when it closes."""
+    subprocess.run([sys.executable, "-c", _CRASHING_WRITER, str(tmp_path), _READER], check=True)
+    assert list_texts(tmp_path) == {"before", "after"}
+
+
+def test_another_process_does_not_empty_the_index_of_a_log_in_use(tmp_path: Path) -> None:
+    """A process that thinks itself alone truncates `-shm`, which this one has mapped into its memory."""
+    index = tmp_path / "mnemolog.db-shm"
+    with closing(Folder(tmp_path).connection()) as database:
+        database.execute("CREATE TABLE notes (text)")
+        os.truncate(index, 10 * index.stat().st_size)
+        size = len(index.read_bytes())
+        read_in_other_process(tmp_path)
+        assert index.stat().st_size == size
+
+
+def test_the_last_connection_still_removes_the_log(tmp_path: Path) -> None:
+    """A closed folder has its data in one file, and the process keeps no descriptor of it."""
+    folder = Folder(tmp_path)
+    descriptors = len(list(Path("/dev/fd").iterdir()))
+    first = folder.connection()
+    first.execute("CREATE TABLE notes (text)")
+    second = folder.connection()
+    first.close()
+    assert folder.write_ahead_log.exists()
+    del second  # a forgotten connection counts as closed
+    gc.collect()
+    assert [file.name for file in tmp_path.iterdir()] == ["mnemolog.db"]
+    assert len(list(Path("/dev/fd").iterdir())) <= descriptors
+
+
+def test_a_connection_of_the_program_itself_keeps_its_locks(tmp_path: Path) -> None:
+    """Closing the descriptors of our own locks would drop them."""
+    folder = Folder(tmp_path)
+    with closing(sqlite3.connect(folder.database)) as own:
+        with closing(folder.connection()) as database:
+            database.execute("CREATE TABLE notes (text)")
+            own.execute("SELECT * FROM notes").fetchall()
+        read_in_other_process(tmp_path)
+        assert folder.write_ahead_log.exists()
+
+
+@pytest.mark.parametrize("suffixes", [["-wal"], ["-shm"], ["-wal", "-shm"]])
+def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffixes: list[str]) -> None:
+    """It writes nothing more to the deleted file: a copy of the folder has everything that was acknowledged."""
+    folder = tmp_path / "memory"
+    with Memory(folder) as memory:
+        memory.add("before", user="ann")
+        for suffix in suffixes:
+            (folder / f"mnemolog.db{suffix}").unlink()
+        memory.add("after", user="ann")
+        (tmp_path / "copy").mkdir()
+        for file in folder.glob("mnemolog.db*"):
+            (tmp_path / "copy" / file.name).write_bytes(file.read_bytes())
+    assert list_texts(tmp_path / "copy") == list_texts(folder) == {"before", "after"}

@@ -1,0 +1,137 @@
+"""Keep SQLite's write-ahead log alive while this process uses it, whatever else the process opens.
+
+SQLite shows that a database is in use by two POSIX locks. A process loses those as soon as it closes any descriptor of
+the file, which a program does when it searches or zips its own folder. Another process would then think itself alone:
+at its start it would empty the log's index (`-shm`), and at its end it would delete the log (`-wal`).
+
+So both locks are taken a second time as open file description locks. These belong to their descriptor, and other
+processes see them like SQLite's own. Windows needs none, because its locks always belong to their handle.
+The places of the locks are part of the file format: https://sqlite.org/walformat.html.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import struct
+import sys
+import threading
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from mnemolog.workers.log.sqlite_checkpoint import open_on
+
+_IN_USE_RANGES = {"": (0x4000_0002, 510), "-shm": (128, 1)}
+"""For each file's suffix, the first byte and the length of the range that every connection locks for reading."""
+
+
+@dataclass(slots=True)
+class _OpenDatabase:
+    """A database file that this process has open."""
+
+    connections: int = 0
+    locked: bool = False
+    descriptors: list[int] = field(default_factory=list)
+
+
+class _Registry:
+    """The open databases of this process, by device and inode."""
+
+    def __init__(self) -> None:
+        self.databases: dict[tuple[int, int], _OpenDatabase] = {}
+        self.mutex = threading.RLock()  # reentrant, because the garbage collector may close a connection at any time
+
+    def reset_after_fork(self) -> None:
+        """Leave the locks to the parent: they would otherwise outlive it."""
+        for database in self.databases.values():
+            _close_descriptors(database)
+        self.databases = {}
+        self.mutex = threading.RLock()
+
+
+_registry = _Registry()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_registry.reset_after_fork)
+
+
+class GuardedConnection(sqlite3.Connection):
+    """A connection that keeps other processes from removing the write-ahead log, from `guard` until `close`."""
+
+    _guarded: tuple[Path, tuple[int, int], _OpenDatabase] | None = None
+
+    def guard(self, path: Path) -> None:
+        """Take the locks unless the process has them. Call it after the first read, which creates the log's files."""
+        with _registry.mutex, suppress(OSError):  # without such locks, a holder still notices that its log is gone
+            status = path.stat()
+            identity = (status.st_dev, status.st_ino)
+            database = _registry.databases.setdefault(identity, _OpenDatabase())
+            database.connections += 1
+            self._guarded = (path, identity, database)
+            if not database.locked:
+                _lock(path, database)
+
+    def close(self) -> None:
+        """Close the connection. The last one releases the locks first, or SQLite could not remove the log."""
+        with _registry.mutex:
+            guarded, self._guarded = self._guarded, None
+            if guarded is not None:
+                path, identity, database = guarded
+                database.connections -= 1
+                if not database.connections and _registry.databases.get(identity) is database:
+                    _unlock(database)
+                    super().close()
+                    if not _is_open_elsewhere(path, database):
+                        _close_descriptors(database)
+                        del _registry.databases[identity]
+                    return
+        super().close()
+
+    def __del__(self) -> None:
+        if self._guarded is not None:
+            self.close()
+
+
+def _lock(path: Path, database: _OpenDatabase) -> None:
+    """Raises OSError."""
+    database.locked = True
+    if sys.platform == "win32":
+        return
+    import fcntl
+
+    if hasattr(fcntl, "F_OFD_SETLK"):
+        for suffix, (start, length) in _IN_USE_RANGES.items():
+            database.descriptors.append(os.open(f"{path}{suffix}", os.O_RDONLY))
+            _set_lock(database.descriptors[-1], fcntl.F_RDLCK, start, length)
+
+
+def _unlock(database: _OpenDatabase) -> None:
+    database.locked = False
+    for descriptor in database.descriptors:
+        import fcntl
+
+        with suppress(OSError):
+            _set_lock(descriptor, fcntl.F_UNLCK, 0, 0)
+
+
+def _set_lock(descriptor: int, kind: int, start: int, length: int) -> None:
+    import fcntl
+
+    if sys.platform == "darwin":
+        request = struct.pack("qqihh", start, length, 0, kind, os.SEEK_SET)
+    else:
+        request = struct.pack("hhqqi0q", kind, os.SEEK_SET, start, length, 0)
+    fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, request)
+
+
+def _is_open_elsewhere(path: Path, database: _OpenDatabase) -> bool:
+    """Return whether the program has a connection of its own, whose locks closing our descriptors would release."""
+    try:
+        return Path(f"{path}-shm").exists() and any(number not in database.descriptors for number in open_on(path))
+    except OSError:
+        return False
+
+
+def _close_descriptors(database: _OpenDatabase) -> None:
+    while database.descriptors:
+        os.close(database.descriptors.pop())
