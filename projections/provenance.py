@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, cast
 
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MemoryRow, MessageRow
 from mnemolog.domain.ports.storage import Row, Store
-from mnemolog.domain.values.ids import partition_of, slot_in
+from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.streams import tenant_of
-from mnemolog.projections.owned import Place, Source, find_slots, merge_pages
+from mnemolog.projections.owned import Place, Source, find_slots, match_fields, merge_pages
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
@@ -56,6 +57,42 @@ class Provenance:
         pieces = {row.get("piece"): row for row in messages}
         learned = [memory for row in pieces.values() for memory in await self.find_learned(tenant, row)]
         return {cited for memory in learned if memory.get("retired") for cited in memory["learned"]["cites"]}
+
+    async def find_superseded(self, tenant: str, agent: str, user: str, *, limit: int) -> Sequence[MemoryRow]:
+        """Return an owner's newest memories that were replaced, and those that were removed, `limit` of each."""
+        partition = partition_of(slot_of(tenant, agent, user), self.partitions)
+        index = keys.by_owner("retired", tenant, agent, user)
+        rows = [
+            row
+            for why in (("replaced", "removed") if await self._store.count(partition, index) else ())
+            for _, _, row in await self._store.page(
+                partition, index, limit=limit, newest_first=True, matches=match_fields(retired=why)
+            )
+        ]
+        return cast("Sequence[MemoryRow]", await self._drop_hidden(tenant, [partition], rows))
+
+    async def find_question(self, tenant: str, answer: MessageRow) -> MessageRow | None:
+        """Return the person's last message before an answer."""
+        owner = answer["agent"], answer["invoker"]
+        partition = partition_of(slot_of(tenant, *owner), self.partitions)
+        page = await self._store.page(
+            partition,
+            keys.by_name("messages", tenant, "group", answer["group"], *owner),
+            limit=1,
+            newest_first=True,
+            matches=match_fields(role="USER"),
+            after=(answer["created"], keys.message(tenant, answer["id"])),
+        )
+        rows = await self._drop_hidden(tenant, [partition], [row for _, _, row in page])
+        return cast("MessageRow", rows[0]) if rows else None
+
+    async def read_memories(self, tenant: str, ids: Iterable[str]) -> Sequence[MemoryRow]:
+        """Return the memories among these ids."""
+        return cast("Sequence[MemoryRow]", await self._read_by_ids(tenant, keys.memory, ids))
+
+    async def read_messages(self, tenant: str, ids: Iterable[str]) -> Sequence[MessageRow]:
+        """Return the messages among these ids."""
+        return cast("Sequence[MessageRow]", await self._read_by_ids(tenant, keys.message, ids))
 
     async def find_slots(self, tenant: str, user: str, agent: str | None) -> set[int]:
         """Return the slots of a person's memories and messages."""
@@ -106,3 +143,20 @@ class Provenance:
     async def _read(self, tenant: str, sources: Sequence[Source]) -> Sequence[Row]:
         hidden = await erased_owners(self._store, sorted({source.partition for source in sources}), tenant)
         return [row for _, _, row in await merge_pages(self._store, sources) if "id" in row and is_visible(row, hidden)]
+
+    async def _read_by_ids(self, tenant: str, make_key: Callable[[str, str], str], ids: Iterable[str]) -> Sequence[Row]:
+        wanted: dict[int, list[str]] = defaultdict(list)
+        for identifier in filter(parse_id, ids):
+            wanted[partition_of(slot_in(identifier), self.partitions)].append(make_key(tenant, identifier))
+        rows = [
+            row
+            for partition, names in wanted.items()
+            for start in range(0, len(names), _PAGE)
+            for row in await self._store.rows(partition, names[start : start + _PAGE])
+            if row and "id" in row
+        ]
+        return await self._drop_hidden(tenant, sorted(wanted), rows)
+
+    async def _drop_hidden(self, tenant: str, partitions: Sequence[int], rows: Sequence[Row]) -> Sequence[Row]:
+        hidden = await erased_owners(self._store, partitions, tenant) if rows else {}
+        return [row for row in rows if is_visible(row, hidden)]

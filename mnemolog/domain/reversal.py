@@ -64,6 +64,15 @@ def reverse(facts: Sequence[Fact], selected: Callable[[Fact], bool]) -> Reversal
     return Reversal(_make_steps(facts, now, target), conflict, frozenset(versions))
 
 
+def list_texts(facts: Sequence[Fact]) -> dict[int, str]:
+    """Return the text of each version of a memory, from all its facts."""
+    meant, texts = _IntendedState(), {}
+    for fact in facts:
+        meant = _apply(meant, fact.payload) or meant
+        texts[fact.version + 1] = meant.text.content
+    return texts
+
+
 def _apply(meant: _IntendedState, payload: Payload) -> _IntendedState | None:
     """Return the memory after a fact; None if no caller meant that fact."""
     match payload:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import Annotated, NamedTuple, TypeVar
 
@@ -65,6 +65,18 @@ async def read_page(
             rows.append(row)
         if len(found) < count:
             return rows, None
+        after = PageEnd(rows[-1]["created"], rows[-1]["id"])
+
+
+async def iterate_rows(read: ReadRows[Row], tenant: str, wanted: Filter) -> AsyncIterator[Row]:
+    """Yield all rows, oldest first, reading a few at a time."""
+    after = None
+    while True:
+        rows = await read(tenant, wanted, 0, ROWS_AT_ONCE, after)
+        for row in rows:
+            yield row
+        if len(rows) < ROWS_AT_ONCE:
+            return
         after = PageEnd(rows[-1]["created"], rows[-1]["id"])
 
 

@@ -1,0 +1,147 @@
+"""Find what has changed since a message was said, so that a context can give the correction with it.
+
+1. A person's message is outdated if a memory that cites it was replaced, reworded or retired. A repeat changes nothing.
+2. An answer is outdated if it repeats such a memory's old words and lacks the new ones.
+3. A correction is always a current memory, so it is never erased or undone text.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import cached_property
+
+from mnemolog.domain.ports.queries import MemoryRow, MessageRow, is_current
+from mnemolog.domain.reversal import list_texts
+from mnemolog.projections.words.telling import find_telling_words
+from mnemolog.service.ports import Ports
+
+_RETIRED_AT_MOST = 200
+"""How many of an owner's replaced memories, and of the removed ones, answers are compared with; the newest count."""
+_COMPARED_CHARACTERS = 5_000
+
+
+class _Change:
+    """A text that no longer holds, and the memory that holds instead, if there is one."""
+
+    def __init__(self, old_text: str, current: MemoryRow | None, cites: Collection[str] = ()) -> None:
+        self.old_text = old_text
+        self.current = current
+        self.cites = cites
+
+    @cached_property
+    def old_words(self) -> set[str]:
+        return _find_words(self.old_text)
+
+    @cached_property
+    def new_words(self) -> set[str]:
+        return _find_words(self.current["content"]) if self.current else set()
+
+    def is_missed_by(self, words: set[str]) -> bool:
+        """Tell whether a text has at least half of the words that no longer hold, and not all that replace them."""
+        stale, fresh = self.old_words - self.new_words, self.new_words - self.old_words
+        return 0 < len(stale) <= 2 * len(stale & words) and not (fresh and fresh <= words)
+
+
+async def find_corrections(ports: Ports, tenant: str, messages: Iterable[MessageRow]) -> dict[str, list[MemoryRow]]:
+    """Return the ids of the outdated messages, each with the current memories that correct it; there may be none."""
+    return await _CorrectionFinder(ports, tenant).find(list(messages))
+
+
+class _CorrectionFinder:
+    def __init__(self, ports: Ports, tenant: str) -> None:
+        self._ports = ports
+        self._tenant = tenant
+        self._lineages: dict[str, Mapping[str, MemoryRow]] = {}
+
+    async def find(self, messages: Sequence[MessageRow]) -> dict[str, list[MemoryRow]]:
+        changes: dict[str, list[_Change]] = defaultdict(list)
+        for message in {row.get("piece"): row for row in messages}.values():
+            for memory in await self._ports.provenance.find_learned(self._tenant, message):
+                if change := await self._trace(memory):
+                    for cited in change.cites:
+                        changes[cited].append(change)
+        for answer, change in await self._find_stale_answers([row for row in messages if row["role"] == "ASSISTANT"]):
+            changes[answer["id"]].append(change)
+        return {
+            row["id"]: [*{change.current["id"]: change.current for change in outdating if change.current}.values()]
+            for row in messages
+            if (outdating := changes.get(row["id"]))
+        }
+
+    async def _trace(self, memory: MemoryRow) -> _Change | None:
+        """Follow a memory to its last successor. Return None if what it says still holds."""
+        cites = memory["learned"]["cites"] if "learned" in memory else ()
+        last, was_replaced = memory, False
+        if memory.get("successor"):
+            members = await self._read_lineage(memory)
+            for _ in members:
+                if (successor := members.get(last.get("successor") or "")) is None:
+                    break
+                was_replaced |= last.get("retired") == "replaced"
+                last = successor
+        if last.get("retired") == "undone":
+            return None
+        if not is_current(last, self._ports.clock()):
+            return _Change(memory["content"], None, cites)
+        was_reworded = last["text_version"] > last.get("original", 0)
+        if was_reworded or (was_replaced and last["content"].casefold() != memory["content"].casefold()):
+            return _Change(memory["content"], last, cites)
+        return None
+
+    async def _read_lineage(self, memory: MemoryRow) -> Mapping[str, MemoryRow]:
+        lineage = memory["learned"]["lineage"] if "learned" in memory else ""
+        if lineage not in self._lineages:
+            members = await self._ports.provenance.find_lineage(self._tenant, memory)
+            self._lineages[lineage] = {row["id"]: row for row in members}
+        return self._lineages[lineage]
+
+    async def _find_stale_answers(self, answers: Sequence[MessageRow]) -> list[tuple[MessageRow, _Change]]:
+        retired: list[MemoryRow] = []
+        for owner in {(row["agent"], row["invoker"]) for row in answers}:
+            retired += await self._ports.provenance.find_superseded(self._tenant, *owner, limit=_RETIRED_AT_MOST)
+        changes = await self._find_rewordings(answers)
+        if not retired and not changes:
+            return []
+        words = {row["id"]: _find_words(row["content"]) for row in answers}
+        all_words = set().union(*words.values())
+        for memory in retired:
+            if not all_words.isdisjoint(_find_words(memory["content"])):
+                for member in (await self._read_lineage(memory)).values() or [memory]:
+                    changes += filter(None, [await self._trace(member)])
+        return [
+            (answer, change)
+            for answer in answers
+            for change in changes
+            if change.is_missed_by(words[answer["id"]]) and await self._rests_on(answer, words[answer["id"]], change)
+        ]
+
+    async def _find_rewordings(self, answers: Sequence[MessageRow]) -> list[_Change]:
+        """Return the earlier texts of memories, as far as these answers were given them."""
+        given = {(item["id"], item["version"]) for row in answers for item in row.get("given", ())}
+        rows = await self._ports.provenance.read_memories(self._tenant, {identifier for identifier, _ in given})
+        users, now = {row["invoker"] for row in answers}, self._ports.clock()
+        # An answer may name any id, and another person's memory must not get into this person's context.
+        current = {row["id"]: row for row in rows if row["invoker"] in users and is_current(row, now)}
+        earlier = sorted(item for item in given if item[0] in current and item[1] <= current[item[0]]["text_version"])
+        if not earlier:
+            return []
+        facts = await self._ports.audits.read_memories(self._tenant, {identifier for identifier, _ in earlier})
+        texts = {identifier: list_texts(history) for identifier, history in facts.items()}
+        return [
+            _Change(texts[identifier][version], current[identifier])
+            for identifier, version in earlier
+            if version in texts.get(identifier, ())
+        ]
+
+    async def _rests_on(self, answer: MessageRow, words: set[str], change: _Change) -> bool:
+        """Tell whether an answer has its old words from the statement or from a context, and not from its question."""
+        question = await self._ports.provenance.find_question(self._tenant, answer)
+        if question is not None and question["id"] in change.cites:
+            return True
+        own_words = words - _find_words(question["content"]) if question else words
+        return bool(answer.get("given")) and (change.old_words <= words or change.is_missed_by(own_words))
+
+
+def _find_words(text: str) -> set[str]:
+    return find_telling_words(text[:_COMPARED_CHARACTERS])
