@@ -7,8 +7,10 @@ import asyncio
 import sys
 from pathlib import Path
 
-from mnemolog.audit.transfer.erasure_list import read, write
+from mnemolog.audit.transfer.erasure_list import write
+from mnemolog.audit.transfer.list_file import read
 from mnemolog.cli.terminal.options import add_common_options, add_runtime_option, add_subcommand, add_verbs
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.deployment import open_audit_log, operator
 from mnemolog.runtime.process.clock import now
@@ -22,8 +24,12 @@ async def write_list(settings: Settings, options: argparse.Namespace) -> int:
     created = to_text(now())
     with ProgressBar() as bar:
         async with open_audit_log(settings) as here:
-            count = await write(here.log, here.partitions, options.file, created, bar.update)
-    sys.stdout.write(f"{count:,} erasures, deletions and revocations as of {created} in {options.file}\n")
+            try:
+                count = await write(here.log, here.partitions, options.file, created, bar.update, force=options.force)
+            except OSError as error:
+                message = f"the list of erasures {options.file} cannot be written: {error.strerror}"
+                raise Unavailable(message) from error
+    sys.stdout.write(f"{count:,} erasures, holds and other decisions as of {created} in {options.file}\n")
     return 0
 
 
@@ -32,8 +38,9 @@ async def apply_list(settings: Settings, options: argparse.Namespace) -> int:
     erasures = read(options.file)
     with ProgressBar() as bar:
         async with open_audit_log(settings) as here, operator(settings) as held:
-            done = await apply(here, held, erasures, bar.update, force=options.force)
-    sys.stdout.write(f"{done:,} things had come back and are erased again\n")
+            done = await apply(here, held.propose, held.store, erasures, bar.update, force=options.force)
+    sys.stdout.write(f"{done.erased:,} things had come back and are erased again\n{done.describe()}")
+    sys.stderr.writelines(f"warning: {warning}\n" for warning in done.warnings)
     return 0
 
 
@@ -41,8 +48,9 @@ def add_erasures(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog erasures`."""
     group = add_verbs(parser)
     listing = add_subcommand(group, "list", "write the list of a log's erasures; it contains ids and hashes, no texts")
-    listing.add_argument("file", metavar="FILE", type=Path, help="where to write it; an existing list is replaced")
-    applying = add_subcommand(group, "apply", "erase, hide and revoke in this log what is on an earlier or later list")
+    listing.add_argument("file", metavar="FILE", type=Path, help="where to write it; an older list is replaced")
+    listing.add_argument("--force", action="store_true", help="also replace the list of another log")
+    applying = add_subcommand(group, "apply", "repeat in this log the erasures, holds and undos of a list")
     applying.add_argument("file", metavar="FILE", type=Path, help="the list")
     applying.add_argument("--force", action="store_true", help="apply it even if it is of another log")
     for command, run in ((listing, _run_list), (applying, _run_apply)):

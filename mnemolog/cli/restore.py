@@ -6,9 +6,9 @@ import argparse
 import sys
 from pathlib import Path
 
-from mnemolog.audit.transfer.erasure_list import read
+from mnemolog.audit.transfer.list_file import read
 from mnemolog.cli.terminal.options import add_common_options
-from mnemolog.runtime.embedded.backup import restore_backup
+from mnemolog.runtime.embedded.restore import restore_backup
 from mnemolog.runtime.settings.settings import Settings
 
 
@@ -16,7 +16,7 @@ def add_restore(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog restore`."""
     parser.add_argument("backup", metavar="BACKUP", type=Path, help="a backup, made by mnemolog backup")
     parser.add_argument("--erasures", metavar="FILE", type=Path, help="the newest list of erasures of the same log")
-    parser.add_argument("--force", action="store_true", help="restore without a newer list of erasures")
+    parser.add_argument("--force", action="store_true", help="restore without a newer list of erasures of the same log")
     add_common_options(parser)
     parser.set_defaults(run=restore)
 
@@ -26,12 +26,13 @@ def restore(settings: Settings, options: argparse.Namespace) -> int:
     erasures = None if options.erasures is None else read(options.erasures)
     manifest, done = restore_backup(settings, options.backup, erasures, force=options.force)
     again = (
-        f"; {done:,} things that were erased since are erased again"
+        f"; {done.erased:,} things that were erased since are erased again"
         if erasures
-        else ", including data that was erased since"
+        else ", including data that was erased since, and without later legal holds, undos and retirements"
     )
     sys.stdout.write(
-        f"{manifest.facts:,} facts as of {manifest.created} in {settings.data}{again}\n"
+        f"{manifest.facts:,} facts as of {manifest.created} in {settings.data}{again}\n{done.describe()}"
         "start the server: it makes the search index from the log, and clients fetch new access tokens\n"
     )
+    sys.stderr.writelines(f"warning: {warning}\n" for warning in done.warnings)
     return 0

@@ -103,3 +103,17 @@ def _make_steps(facts: Sequence[Fact], now: _IntendedState, target: _IntendedSta
     if target.standing != now.standing or (steps and moves and isinstance(moves[-1], MemoryRetired)):
         steps.append(SetStanding(memory=identifier, expected=version, standing=target.standing))
     return steps
+
+
+def trace_intent(facts: Sequence[Fact]) -> list[tuple[Fact, _IntendedState]]:
+    """Return the facts of a memory that a caller meant, each with the memory after it."""
+    trace: list[tuple[Fact, _IntendedState]] = []
+    for fact in facts:
+        if (after := _apply(trace[-1][1] if trace else _IntendedState(), fact.payload)) is not None:
+            trace.append((fact, after))
+    return trace
+
+
+def plan_steps(facts: Sequence[Fact], target: _IntendedState) -> list[SetText | SetStanding]:
+    """Return the steps that bring a memory from what its facts mean to a target."""
+    return _make_steps(facts, trace_intent(facts)[-1][1], target)

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from mnemolog.audit.transfer import erasure_list
+from mnemolog.audit.transfer import list_file
 from mnemolog.audit.transfer.export import ExportManifest
 from mnemolog.domain import cloud_event
 from mnemolog.domain.integrity import canonical_json
@@ -79,7 +79,7 @@ def of_json(read: Callable[[Any], object]) -> Callable[[bytes, Path], object]:
 def erasures(raw: bytes, folder: Path) -> object:
     """Read a list of erasures from a file."""
     (folder / "list").write_bytes(raw)
-    return erasure_list.read(folder / "list")
+    return list_file.read(folder / "list")
 
 
 def check_grant(raw, _):

@@ -1,25 +1,22 @@
 """The list of erasures: what a log has erased, hidden and revoked, so that no backup brings it back (docs/backup.md).
 
-1. The file is JSON Lines: a header with the time of the list, a line for each thing, and a last line with their number.
-   A list without that last line was interrupted, and is refused.
-2. A line has a stream, a subject in it, and links of facts. It contains nothing that a caller wrote: streams and
-   subjects are ids, and a link is a hash over a salt that was erased with the content.
-3. A link identifies one fact of one log for ever. What a restored log has written since under the same version or
-   sequence id has another link, so an older list never affects it.
-4. `erased` is what is erased or being erased (including what an owner's erasure still only hides), `hidden` what is
-   soft-deleted and within its grace period, `revoked` a revoked credential.
-
-`find_returned` finds what a list names and a log has again.
+`write` writes the list (see `list_file`), with the log's `identity` and its `protections`. `find_returned` finds what a
+list names as gone and a log has again.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator, Sequence
+import os
+import secrets
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 from mnemolog.audit.log_reader import Facts, pages
+from mnemolog.audit.transfer.identity import ERASED, list_origins
+from mnemolog.audit.transfer.list_file import Erasures, How, Line, Protection, read
+from mnemolog.audit.transfer.protections import Survey
 from mnemolog.domain.aggregates.access import (
     ClientCreated,
     ClientRevoked,
@@ -28,59 +25,41 @@ from mnemolog.domain.aggregates.access import (
     TokenCreated,
     TokenRevoked,
 )
-from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted
+from mnemolog.domain.aggregates.memory import MemoryAdded
 from mnemolog.domain.aggregates.message import MessageAdded, MessageErased
 from mnemolog.domain.aggregates.session import EventDeleted, SessionDeleted
 from mnemolog.domain.aggregates.space import SpaceDeleted
-from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.codec import decode_fact, link_of
+from mnemolog.domain.custody import OnRestore, select_types
 from mnemolog.domain.erasure.owner import OwnerErased
-from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
-from mnemolog.domain.text_files import lines as text_lines
-from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.errors import Malformed, MnemologError
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import own_id
-from mnemolog.domain.values.times import from_text, to_text
+from mnemolog.domain.values.times import from_text
 
-FORMAT = "mnemolog/erasures/1"
-How = Literal["erased", "hidden", "revoked"]
-ERASED = frozenset(name for name, kind in FACTS.items() if issubclass(kind, Erased))
-_HIDES = frozenset(kind.TYPE for kind in (EventDeleted, SessionDeleted, SpaceDeleted, MemoryDeleted))
+_HIDES = select_types(OnRestore.HIDE)
 ACCESS = frozenset(
     kind.TYPE for kind in (ClientCreated, ClientRevoked, TokenCreated, TokenRevoked, KeyCreated, KeyRevoked)
 )
 _OWNED = frozenset(kind.TYPE for kind in (MemoryAdded, MessageAdded))
 
 
-@dataclass(frozen=True, slots=True)
-class Line:
-    """One thing on the list: what happened to it, its stream and subject, and the links of its facts."""
-
-    how: How
-    stream: str
-    subject: str
-    links: tuple[str, ...]
-
-    def text(self) -> bytes:
-        """Return the line as it is in the file."""
-        return canonical_json.dumps(
-            {"how": self.how, "stream": self.stream, "subject": self.subject, "links": self.links}
-        )
-
-
 @dataclass(slots=True)
 class _OpenErasures:
     """What the first pass over a partition leaves open: hidden things, and owners whose erasure is under way."""
 
+    survey: Survey
     hidden: set[tuple[str, str]] = field(default_factory=set)
     owners: dict[str, tuple[int, OwnerErased]] = field(default_factory=dict)
     live: dict[tuple[str, str, str], str] = field(default_factory=dict)
 
 
-async def lines(log: Facts, partitions: int, on_progress: OnProgress = ignore_progress) -> AsyncIterator[Line]:
-    """Yield what a log has erased, hidden and revoked.
+async def lines(
+    log: Facts, partitions: int, survey: Survey, on_progress: OnProgress = ignore_progress
+) -> AsyncIterator[Line]:
+    """Yield what a log has erased, hidden and revoked, and show each fact to the survey.
 
     For each partition:
 
@@ -89,7 +68,7 @@ async def lines(log: Facts, partitions: int, on_progress: OnProgress = ignore_pr
     3. Read on from where the first pass ended: facts erased since may have been missing in both passes.
     """
     for partition in range(partitions):
-        left, end = _OpenErasures(), await log.end(partition)
+        left, end = _OpenErasures(survey), await log.end(partition)
         async for line in _read_lines(pages(log, partition, 0, end, on_progress), left):
             yield line
         if left.hidden or left.owners:
@@ -99,10 +78,11 @@ async def lines(log: Facts, partitions: int, on_progress: OnProgress = ignore_pr
             yield line
 
 
-async def _read_lines(read: AsyncIterator[Sequence[FactRecord]], left: _OpenErasures) -> AsyncIterator[Line]:
-    async for page in read:
+async def _read_lines(records: AsyncIterator[Sequence[FactRecord]], left: _OpenErasures) -> AsyncIterator[Line]:
+    async for page in records:
         for record in page:
             if record.value is not None and record.key != CONTROL_KEY:
+                left.survey.take(record)
                 for line in _scan_fact(record, left):
                     yield line
 
@@ -184,66 +164,72 @@ def _is_withheld(record: FactRecord, left: _OpenErasures) -> bool:
     )
 
 
-# ---- the file --------------------------------------------------------------------------------------------------------
+class ForeignList(MnemologError):
+    """A list of erasures belongs to another log."""
 
 
 async def write(
-    log: Facts, partitions: int, path: Path, created: str, on_progress: OnProgress = ignore_progress
+    log: Facts,
+    partitions: int,
+    path: Path,
+    created: str,
+    on_progress: OnProgress = ignore_progress,
+    *,
+    settings: Mapping[str, Any] | None = None,
+    force: bool = False,
 ) -> int:
-    """Write the list of a log's erasures; return its number of lines. An existing file is replaced at the end."""
-    fresh = path.with_name(f"{path.name}.part")
-    count = 0
-    with fresh.open("wb") as file:
-        file.write(canonical_json.dumps({"format": FORMAT, "created": created}) + b"\n")
-        async for line in lines(log, partitions, on_progress):
-            file.write(line.text() + b"\n")
-            count += 1
-        file.write(canonical_json.dumps({"lines": count}) + b"\n")
-    fresh.replace(path)
-    return count
+    """Write the list of a log's erasures; return its number of lines. Raises ForeignList, OSError.
 
-
-@dataclass(frozen=True, slots=True)
-class Erasures:
-    """A list that was read: its time, its number of lines, and the line of each link."""
-
-    created: str
-    lines: int
-    links: dict[bytes, Line]
-
-
-def read(path: Path) -> Erasures:
-    """Read a list. Raises Malformed if the file is not a complete list."""
-    links: dict[bytes, Line] = {}
+    An existing list is replaced at the end. What it names as gone stays on the list, because a log that was restored
+    has forgotten what was erased of later writes, and later backups still contain these. The list of another log is
+    replaced only with `force`.
+    """
+    erasures, survey = Erasures(created, settings=settings or {}), Survey()
+    erasures.end = sum([await log.end(partition) for partition in range(partitions)])
+    fresh = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     try:
-        with path.open("rb") as opened:
-            file = (line for line in text_lines(opened) if line.strip())
-            head = canonical_json.loads(next(file, "{}"))
-            if head.get("format") != FORMAT:
-                message = f"{path} is not a list of erasures ({FORMAT})"
-                raise Malformed(message)
-            created = to_text(from_text(head["created"]))
-            count, end = 0, None
-            for raw in file:
-                said = canonical_json.reread(raw)
-                if "lines" in said:
-                    end = int(said["lines"])
-                    break
-                line = Line(said["how"], said["stream"], said["subject"], ())
-                for link in map(bytes.fromhex, said["links"]):
-                    if line.how == "erased" or link not in links:  # listed twice if it was hidden and later erased
-                        links[link] = line
-                count += 1
-    except OSError as error:
-        message = f"the list of erasures {path} cannot be read: {error.strerror}"
-        raise Malformed(message) from error
-    except (ValueError, TypeError, KeyError, AttributeError) as error:
-        message = f"{path} is not a list of erasures: it has a line that cannot be read"
-        raise Malformed(message) from error
-    if end != count:
-        message = f"the list of erasures {path} was cut short: write it again with mnemolog erasures list"
-        raise Malformed(message)
-    return Erasures(created, count, links)
+        with fresh.open("xb") as file:
+
+            def add(line: Line | Protection) -> None:
+                erasures.add(line)
+                file.write(line.text() + b"\n")
+
+            file.write(erasures.format_header() + b"\n")
+            async for line in lines(log, partitions, survey, on_progress):
+                add(line)
+            async for protection in survey.list_protections(log, partitions, on_progress):
+                add(protection)
+            erasures.origins = frozenset(survey.origins)
+            if earlier := _read_replaced(path, erasures, force=force):
+                for missing in [*earlier.list_missing_from(erasures)]:
+                    add(missing)
+                erasures.origins |= earlier.origins or frozenset()
+            file.write(erasures.format_trailer() + b"\n")
+            file.flush()
+            os.fsync(file.fileno())
+        fresh.replace(path)
+    finally:
+        fresh.unlink(missing_ok=True)
+    return erasures.lines
+
+
+def _read_replaced(path: Path, newer: Erasures, *, force: bool) -> Erasures | None:
+    """Return the list that a newer one replaces, if there is one of the same log. Raises ForeignList."""
+    try:
+        earlier = read(path)
+    except Malformed:
+        return None
+    if earlier.origins is None:  # format 1 is known by what it names
+        foreign = bool(earlier.links) and earlier.links.keys().isdisjoint(newer.links)
+    else:
+        foreign = bool(earlier.origins) and earlier.origins.isdisjoint(newer.origins or ())
+    if foreign and not force:
+        message = (
+            f"{path} is the list of erasures of another log, whose backups cannot be restored safely without it; name"
+            " another file, or replace it with --force"
+        )
+        raise ForeignList(message)
+    return None if foreign else earlier
 
 
 _SOFT_DELETIONS = frozenset(kind.TYPE for kind in (EventDeleted, SessionDeleted, SpaceDeleted))
@@ -262,12 +248,19 @@ class ErasureRecord:
 class ReturnedData:
     """The result of a search for things that were erased and are in the log again.
 
-    `unknown` counts facts that were erased before the list was made but are not on it: the list is of another log.
+    `origins` is the log's identity. `unknown` counts facts that were erased before the list was made but are not on it.
     """
 
     things: set[ErasureRecord] = field(default_factory=set)
     facts: int = 0
     unknown: int = 0
+    origins: set[str] = field(default_factory=set)
+
+    def is_foreign(self, erasures: Erasures) -> bool:
+        """Tell whether the list is of another log, or of a copy that has gone another way."""
+        if erasures.origins is not None and self.origins and self.origins.isdisjoint(erasures.origins):
+            return True
+        return bool(self.unknown)
 
 
 async def find_returned(
@@ -294,6 +287,7 @@ class _Partition:
         self._hidden: set[tuple[str, str]] = set()
         self._live: dict[tuple[str, str], bytes] = {}
         self._unknown = 0
+        self._origins: set[str] = set()
 
     def take(self, record: FactRecord) -> None:
         if record.value is None:
@@ -301,6 +295,7 @@ class _Partition:
             return
         if record.key == CONTROL_KEY:
             return
+        self._origins.update(list_origins(record))
         kind = record.headers["ce_type"]
         if kind in ERASED and from_text(record.headers["ce_time"]) <= self._until:
             took = canonical_json.reread(record.value)["body"]["took"]
@@ -341,4 +336,5 @@ class _Partition:
         things |= {ErasureRecord("revoked", *where) for where, link in self._live.items() if link in self._links}
         found.things |= things
         found.facts += len(self._found)
+        found.origins |= self._origins
         found.unknown += self._unknown

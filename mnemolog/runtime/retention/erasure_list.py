@@ -1,97 +1,214 @@
-"""`mnemolog erasures list` and `apply`: list what was erased from a log, and erase it again after a restore.
+"""Apply a list of erasures to a log: erase, hold, retire and undo again what a backup does not know of.
 
-The log is never changed directly. The sequencer gets commands to erase what has come back, so chains, views and vectors
-follow as after any erasure (ADR 0015).
+The log is never changed directly. The sequencer gets ordinary commands, so chains, views and vectors follow as always
+(ADR 0015). Each step looks at the log to see what is missing, so a list can be applied again after an interruption.
 """
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 import time
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import groupby
+from operator import itemgetter
 
-from mnemolog.audit.transfer.erasure_list import ErasureRecord, Erasures, ReturnedData, find_returned
+from mnemolog.audit.transfer.erasure_list import ErasureRecord, ForeignList, find_returned
+from mnemolog.audit.transfer.list_file import Erasures
+from mnemolog.audit.transfer.protections import RevisionPlanner, find_people
 from mnemolog.domain.aggregates.access import ClientTarget, KeyTarget, RevokeClient, RevokeKey, RevokeToken, TokenTarget
 from mnemolog.domain.aggregates.maintenance import Hide, HideTarget
 from mnemolog.domain.aggregates.message import message_of
 from mnemolog.domain.aggregates.person import ClosePerson, PersonNote, Things
-from mnemolog.domain.codec import Envelope
 from mnemolog.domain.erasure.ranges import Erase, EraseRange, EraseTarget, ThingTarget
-from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.ports.audit import OnProgress
-from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.revisions import RESTORER
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.ids import proposal_id
+from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
+from mnemolog.projections.people import StorePeople
 from mnemolog.runtime.deployment import AuditLog
-from mnemolog.runtime.operator import CommandRejected, Operator
+from mnemolog.service.bus import CommandBus, Propose
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.holds import Holds
 
-ACTOR = f"{WORKERS}restore"
-_BATCH = 500
-_PATIENCE = 300.0
+_PATIENCE_SECONDS = 300.0
+_PAUSE_SECONDS = 0.2
+_HELD_AGAIN = "placed again by a restore, in place of the hold "
+
+
+@dataclass(slots=True)
+class Reapplied:
+    """How many things a list has changed in a log. `warnings` say what an operator still has to do."""
+
+    erased: int = 0
+    released: int = 0
+    held: int = 0
+    revised: int = 0
+    warnings: list[str] = field(default_factory=list)
+
+    def describe(self) -> str:
+        """Return a line for each kind of change besides erasures."""
+        counts = {
+            "legal holds placed again": self.held,
+            "legal holds released again": self.released,
+            "retirements, undos, withdrawals and retention policies repeated": self.revised,
+        }
+        return "".join(f"{what}: {count:,}\n" for what, count in counts.items() if count)
 
 
 async def apply(
-    here: AuditLog,
-    held: Operator,
-    erasures: Erasures,
-    on_progress: OnProgress,
-    *,
-    force: bool = False,
-) -> int:
-    """Erase everything on a list from a log; return how many things had come back.
+    here: AuditLog, propose: Propose, store: Store, erasures: Erasures, on_progress: OnProgress, *, force: bool = False
+) -> Reapplied:
+    """Bring a log in line with a list. Raises ForeignList unless forced, and Unavailable if something stays.
 
-    1. Search the log for facts that are on the list. If the log had erased things before that are not on the list, the
-       list is of another log: raise CommandRejected, unless forced.
-    2. Send a command for each thing to erase, hide or revoke it.
-    3. Search again until nothing is left. Large things are erased in steps.
-
-    Raises Unavailable if something cannot be erased.
+    The order matters. A hold that was released must not keep what was erased afterwards, and a new hold must not keep
+    what was erased before it. The names of held people are looked up first, since the facts that have them may go.
     """
-    found = await find_returned(here.log, here.partitions, erasures, on_progress)
-    if found.unknown and not force:
+    returned = await find_returned(here.log, here.partitions, erasures, on_progress)
+    foreign = returned.is_foreign(erasures)
+    if foreign and not force:
         message = (
-            f"the list of erasures does not know {found.unknown:,} that this log holds: it is of another log. Take the"
-            " list of the log that this one was copied from (--force applies it nevertheless)"
+            "the list of erasures is of another log, so it would not keep erased data from coming back. Take the list"
+            " of the log that this one was copied from (--force applies it nevertheless)"
         )
-        raise CommandRejected(message)
-    things, left = found.things, found.things
-    deadline = time.monotonic() + _PATIENCE
-    while left:
-        await _propose(held, sorted(left), on_progress)
-        before, left = left, _find_unerased(await find_returned(here.log, here.partitions, erasures, on_progress))
-        if left != before:
-            deadline = time.monotonic() + _PATIENCE
-        elif time.monotonic() > deadline:
-            first = min(left)
-            message = (
-                f"{len(left)} things of the list stay, such as {first.subject} of {first.stream}; is a sequencer"
-                " running? Apply the list again before anything reads from this log"
+        raise ForeignList(message)
+    work = _Application(here, CommandBus(propose, secrets.token_bytes), store, erasures, on_progress)
+    names = await find_people(here.log, here.partitions, erasures, on_progress)
+    released = await work.release_holds()
+    await work.erase({thing for thing in returned.things if thing.subject not in released})
+    await work.place_holds(names)
+    await work.revise(with_policies=not foreign)
+    if erasures.origins is None:
+        work.result.warnings.append(
+            "the list was written by release 0.1: it does not say which log it is of, and knows nothing of later legal"
+            " holds, undos and retirements; place such holds again with `mnemolog people hold`"
+        )
+    return work.result
+
+
+class _Application:
+    """The steps of applying one list."""
+
+    def __init__(
+        self, here: AuditLog, bus: CommandBus, store: Store, erasures: Erasures, on_progress: OnProgress
+    ) -> None:
+        self.result = Reapplied()
+        self._here = here
+        self._bus = bus
+        self._holds = Holds(bus, store, here.partitions)
+        self._people = StorePeople(store, here.partitions)
+        self._erasures = erasures
+        self._on_progress = on_progress
+
+    async def release_holds(self) -> set[str]:
+        """End the holds that the list names as ended; return the ids of their notes."""
+        ended = {line.subject for line in self._erasures.links.values() if kind_of(line.stream) == "person"}
+        notes = await self._holds.find()
+        people = {
+            (note.tenant, note.user)
+            for note in notes
+            if note.id in ended or (note.reason or "").removeprefix(_HELD_AGAIN) in ended
+        }
+        for tenant, user in sorted(people):
+            await self._holds.release(_make_context(tenant), user)
+        self.result.released = len(people)
+        return {note.id for note in notes if (note.tenant, note.user) in people}
+
+    async def erase(self, things: set[ErasureRecord]) -> None:
+        """Erase, hide or revoke things. Large ones go in steps, so this searches again until nothing is left."""
+        left, kept = things, set[ErasureRecord]()
+        deadline = time.monotonic() + _PATIENCE_SECONDS
+        while left:
+            commands = [(thing, command) for thing in sorted(left) for command in _make_commands(thing)]
+            results = await self._send([(thing.stream, command) for thing, command in commands])
+            kept |= {thing for (thing, _), result in zip(commands, results, strict=True) if _is_held(result)}
+            returned = await find_returned(self._here.log, self._here.partitions, self._erasures, self._on_progress)
+            kept &= returned.things
+            before, left = left, {thing for thing in returned.things - kept if thing.how == "erased"}
+            if left != before or any(isinstance(result, Accepted) for result in results):
+                deadline = time.monotonic() + _PATIENCE_SECONDS
+            elif time.monotonic() < deadline:
+                await asyncio.sleep(_PAUSE_SECONDS)  # the eraser is at work
+            else:
+                first = min(left)
+                message = (
+                    f"{len(left)} things of the list stay, such as {first.subject} of {first.stream}; is a sequencer"
+                    " running? Apply the list again before anything reads from this log"
+                )
+                raise Unavailable(message)
+        self.result.erased = len(things - kept)
+        if kept:
+            self.result.warnings.append(
+                f"a legal hold keeps {len(kept):,} things that the list names as deleted, such as {min(kept).subject}"
+                f" of {min(kept).stream}; apply the list again when the hold is released"
             )
-            raise Unavailable(message)
-    return len(things)
+
+    async def place_holds(self, names: dict[str, str]) -> None:
+        """Hold the people whom the list holds, and name those whose erasure it knows as unfinished."""
+        for line in self._erasures.people:
+            tenant, note, user = tenant_of(line.stream), own_id(line.stream), names.get(line.stream)
+            if line.how == "erasing":
+                if user is not None and await self._is_unerased(tenant, user):
+                    self.result.warnings.append(
+                        f"the erasure of {user!r} in tenant {tenant} was unfinished when the list was written; erase"
+                        " this person again with `mnemolog people erase`"
+                    )
+            elif user is None:
+                self.result.warnings.append(
+                    f"the legal hold {note} in tenant {tenant} is on a person of whom this log has nothing; place it"
+                    " again with `mnemolog people hold` when the person has data"
+                )
+            elif not await self._holds.find(tenant, user):
+                await self._holds.place(_make_context(tenant), user, f"{_HELD_AGAIN}{note}")
+                self.result.held += 1
+
+    async def revise(self, *, with_policies: bool) -> None:
+        """Repeat revisions, in rounds: one memory may have to leave a key or a lineage before another can move."""
+        planner = RevisionPlanner(self._here.log, self._here.partitions, self._erasures, with_policies=with_policies)
+        changed: set[tuple[str, str]] = set()
+        refusals: dict[tuple[str, str], Rejected] = {}
+        while commands := await planner.plan(self._on_progress):
+            results = await self._send([(stream, command) for (stream, _), command in commands.items()])
+            refusals = {
+                subject: result
+                for subject, result in zip(commands, results, strict=True)
+                if isinstance(result, Rejected)
+            }
+            if len(refusals) == len(commands):
+                break
+            changed |= commands.keys() - refusals.keys()
+            refusals = {}
+        self.result.revised = len(changed)
+        self.result.warnings += [
+            f"the retirement, undo or withdrawal of {subject} could not be repeated: {refusal.detail}"
+            for (_, subject), refusal in refusals.items()
+            if refusal.reason is not Reason.NOT_FOUND  # it is gone, or retired for another reason
+        ]
+
+    async def _is_unerased(self, tenant: str, user: str) -> bool:
+        """Tell whether a person has data, and no erasure that will go on by itself."""
+        notes = await self._people.notes(tenant, user)
+        return all(note.what == "hold" for note in notes) and (await self._people.person(tenant, user)).known
+
+    async def _send(self, commands: Sequence[tuple[str, Command]]) -> list[Accepted | Rejected]:
+        """Send commands about streams, each under a new id: the outcome of an earlier attempt must not answer it."""
+        results: list[Accepted | Rejected] = []
+        for tenant, run in groupby(((tenant_of(stream), command) for stream, command in commands), itemgetter(0)):
+            results += await self._bus.send_steps(_make_context(tenant), [command for _, command in run])
+            self._on_progress("applying the list", len(results), len(commands))
+        return results
 
 
-def _find_unerased(found: ReturnedData) -> set[ErasureRecord]:
-    """Return what must still be erased. What had to be hidden or revoked is done."""
-    return {thing for thing in found.things if thing.how == "erased"}
+def _make_context(tenant: str) -> Context:
+    return Context(Principal(tenant, RESTORER))
 
 
-async def _propose(held: Operator, things: Sequence[ErasureRecord], on_progress: OnProgress) -> None:
-    for first in range(0, len(things), _BATCH):
-        some = things[first : first + _BATCH]
-        await held.propose([envelope for thing in some for envelope in _make_proposals(thing)])
-        on_progress("forgetting again", first + len(some), len(things))
-
-
-def _make_proposals(thing: ErasureRecord) -> Iterator[Envelope]:
-    tenant = tenant_of(thing.stream)
-    for nth, command in enumerate(_make_commands(thing)):
-        name = proposal_id("restore", thing.how, thing.stream, thing.subject, str(nth))
-        slot = slot_of_command(tenant, name, command)
-        if slot is not None:
-            yield Envelope(name, tenant, ACTOR, slot, secrets.token_bytes(32), command)
+def _is_held(result: Accepted | Rejected) -> bool:
+    return isinstance(result, Rejected) and result.reason is Reason.HELD
 
 
 def _make_commands(thing: ErasureRecord) -> Iterator[Command]:

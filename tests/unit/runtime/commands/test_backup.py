@@ -10,7 +10,8 @@ import pytest
 
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.streams import kind_of
-from mnemolog.runtime.embedded import backup
+from mnemolog.runtime.embedded import backup, restore
+from mnemolog.runtime.embedded.working_folder import create_working_folder
 from tests import wishes
 from tests.files import find_files
 from tests.unit.runtime.command_line import Run, bring, cut_short, facts
@@ -229,12 +230,28 @@ def test_guarantee_7_nothing_is_left_of_a_backup_or_restore_that_was_cut_short(
     there = sorted(path.name for path in tmp_path.iterdir())
     with monkeypatch.context() as patched:
         patched.setattr(backup, "digest_of", interrupt)
+        patched.setattr(restore, "digest_of", interrupt)
         assert run("backup", str(tmp_path / "monday")).code == 130
         assert run("restore", str(tmp_path / "whole"), "--force", where=tmp_path / "new").code == 130
     assert sorted(path.name for path in tmp_path.iterdir()) == there
 
-    for killed in ("monday.part", "at-work.part"):
-        shutil.copytree(tmp_path / "whole", tmp_path / killed)
-    with backup.lock_folder(tmp_path / "at-work.part"):
+    shutil.copytree(tmp_path / "whole", tmp_path / ".mnemolog-working-0123456789abcdef")
+    with create_working_folder(tmp_path / "at-work") as at_work:
         assert run("backup", str(tmp_path / "tuesday")).code == 0
-    assert sorted(path.name for path in tmp_path.iterdir()) == sorted([*there, "at-work.part", "tuesday"])
+        assert at_work.is_dir()
+    assert sorted(path.name for path in tmp_path.iterdir()) == sorted([*there, "tuesday"])
+
+
+def test_a_backup_and_a_restore_delete_nothing_beside_their_target(run: Run, data: Path, tmp_path: Path) -> None:
+    """Whatever a neighbour is called, and even if it is a data folder."""
+    bring(data, wishes.add_memory("one"))
+    decided(run)
+    neighbours = ("monday.part", "other.part", ".new.restoring", ".mnemolog-working-mine")
+    for name in neighbours:
+        shutil.copytree(data, tmp_path / name)
+    (tmp_path / "list.part").write_text("mine")
+    assert run("backup", str(tmp_path / "monday")).code == 0
+    assert run("erasures", "list", str(tmp_path / "list")).code == 0
+    assert run("restore", str(tmp_path / "monday"), "--force", where=tmp_path / "new").code == 0
+    assert all((tmp_path / name / "mnemolog.db").exists() for name in neighbours)
+    assert (tmp_path / "list.part").read_text() == "mine"

@@ -13,8 +13,10 @@ from pathlib import Path
 import pytest
 
 from mnemolog.audit.log_reader import Facts
-from mnemolog.audit.transfer import erasure_list
-from mnemolog.audit.transfer.erasure_list import ErasureRecord, Line, find_returned
+from mnemolog.audit.transfer import erasure_list, list_file
+from mnemolog.audit.transfer.erasure_list import ErasureRecord, find_returned
+from mnemolog.audit.transfer.list_file import Line
+from mnemolog.audit.transfer.protections import Survey
 from mnemolog.domain.codec import link_of
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
@@ -78,7 +80,7 @@ def test_what_an_erasure_under_way_hides_is_listed() -> None:
     story.when(add_memory("since"))
 
     async def listed() -> list[Line]:
-        return [line async for line in erasure_list.lines(Records([record for _, record in story.log]), 1)]
+        return [line async for line in erasure_list.lines(Records([record for _, record in story.log]), 1, Survey())]
 
     found = asyncio.run(listed())
     assert {line.stream for line in found} == hidden
@@ -131,7 +133,7 @@ def test_guarantee_7_a_list_names_what_is_taken_while_it_is_written(asked: int, 
 
     async def found() -> set[ErasureRecord]:
         await erasure_list.write(log, 1, tmp_path / "list", to_text(NOON))
-        return (await find_returned(copy, 1, erasure_list.read(tmp_path / "list"))).things
+        return (await find_returned(copy, 1, list_file.read(tmp_path / "list"))).things
 
     things = Counter((thing.how, kind_of(thing.stream)) for thing in asyncio.run(found()))
     assert things == {("erased", "memory"): 2, ("erased", "group"): 1, ("erased", "session"): 1, ("erased", "owner"): 1}
@@ -155,11 +157,11 @@ def test_guarantee_7_a_list_takes_what_was_erased_later_and_nothing_else(seed: i
         async with open_audit_log(settings) as here:
             await erasure_list.write(here.log, 1, tmp_path / "list", to_text(2 * 10**15))
             last = await _there(here.log)
-        known = erasure_list.read(tmp_path / "list")
+        known = list_file.read(tmp_path / "list")
         settings = replace(settings, data=copy.parent)
         async with open_audit_log(settings) as here, operator(settings) as held:
             before = await _there(here.log)
-            assert await apply(here, held, known, lambda *_: None)
+            assert (await apply(here, held.propose, held.store, known, lambda *_: None)).erased
             after = await _there(here.log)
             left = await find_returned(here.log, 1, known)
         assert not {thing for thing in left.things if thing.how == "erased"}

@@ -1,0 +1,191 @@
+"""The file of a list of erasures (docs/backup.md).
+
+1. It is JSON Lines: a header with the time of the list, a line for each thing, and a last line with their number and
+   the log's identity. A list without that last line was interrupted, and is refused.
+2. A line has a stream, a subject in it, and links of facts. It contains nothing that a caller wrote: streams and
+   subjects are ids, and a link is a hash over a salt that was erased with the content.
+3. A link identifies one fact of one log for ever. What a restored log has written since under the same version or
+   sequence id has another link, so an older list never affects it.
+4. Format 1 had no identity, and only lines about what was erased, hidden or revoked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Literal
+
+from pydantic import BaseModel, ConfigDict
+
+from mnemolog.domain.aggregates.policy import RetentionChange
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.revisions import Revision
+from mnemolog.domain.text_files import lines as text_lines
+from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.times import from_text, to_text
+
+FORMAT = "mnemolog/erasures/2"
+_READABLE = ("mnemolog/erasures/1", FORMAT)
+How = Literal["erased", "hidden", "revoked"]
+
+
+@dataclass(frozen=True, slots=True)
+class Line:
+    """A thing that is gone, with the links of its facts.
+
+    `erased` is what is erased or being erased (including what an owner's erasure still only hides), `hidden` what is
+    soft-deleted and within its grace period, `revoked` a revoked credential.
+    """
+
+    how: How
+    stream: str
+    subject: str
+    links: tuple[str, ...]
+
+    def text(self) -> bytes:
+        """Return the line as it is in the file."""
+        return canonical_json.dumps(
+            {"how": self.how, "stream": self.stream, "subject": self.subject, "links": self.links}
+        )
+
+
+class Protection(BaseModel):
+    """A line about something that still exists."""
+
+    model_config = ConfigDict(frozen=True)
+    stream: str
+
+    def text(self) -> bytes:
+        """Return the line as it is in the file."""
+        return canonical_json.dumps(self.model_dump(mode="json"))
+
+
+class RevisedLine(Protection):
+    """A memory or message that was retired, restored, undone or withdrawn. `link` is that of its first fact."""
+
+    how: Literal["revised"] = "revised"
+    subject: str
+    link: str
+    revision: Revision
+
+
+class PersonLine(Protection):
+    """A person who is held, or whose erasure is unfinished; `stream` is that of the note.
+
+    It has no name. `witnesses` are the links of facts that name the person, each with the name's place among the names
+    in that fact.
+    """
+
+    how: Literal["held", "erasing"]
+    witnesses: dict[str, int]
+
+
+class PolicyLine(Protection):
+    """A tenant's retention policy, as it was last set at a time (µs)."""
+
+    how: Literal["policy"] = "policy"
+    at: int
+    days: RetentionChange
+
+
+@dataclass(slots=True)
+class Erasures:
+    """A list that was read.
+
+    `end`: how many records the log had had. `origins`: the log's identity; None in format 1. `links`: the line of each
+    link of what is gone. `settings`: those that the log's folder keeps.
+    """
+
+    created: str
+    lines: int = 0
+    end: int = 0
+    origins: frozenset[str] | None = None
+    settings: Mapping[str, Any] = field(default_factory=dict)
+    links: dict[bytes, Line] = field(default_factory=dict)
+    revised: dict[str, RevisedLine] = field(default_factory=dict)
+    people: list[PersonLine] = field(default_factory=list)
+    policies: dict[str, PolicyLine] = field(default_factory=dict)
+
+    def add(self, line: Line | Protection) -> None:
+        """Take in one line."""
+        self.lines += 1
+        match line:
+            case Line():
+                thing = Line(line.how, line.stream, line.subject, ())
+                for link in map(bytes.fromhex, line.links):
+                    if line.how == "erased" or link not in self.links:  # listed twice if it was hidden, then erased
+                        self.links[link] = thing
+            case RevisedLine():
+                self.revised[line.link] = line
+            case PersonLine():
+                self.people.append(line)
+            case PolicyLine():
+                self.policies[line.stream] = line
+
+    def list_missing_from(self, newer: Erasures) -> Iterator[Line | Protection]:
+        """Yield the lines that a newer list lacks, because its log was restored from a backup."""
+        gone: dict[Line, list[str]] = {}
+        for link, thing in self.links.items():
+            known = newer.links.get(link)
+            if known is None or (thing.how, known.how) == ("erased", "hidden"):
+                gone.setdefault(thing, []).append(link.hex())
+        yield from (Line(thing.how, thing.stream, thing.subject, tuple(links)) for thing, links in gone.items())
+        for first, line in self.revised.items():
+            if first not in newer.revised and bytes.fromhex(first) not in newer.links:
+                yield line
+        yield from (policy for stream, policy in self.policies.items() if stream not in newer.policies)
+
+    def format_header(self) -> bytes:
+        """Return the first line of the file."""
+        return canonical_json.dumps({"format": FORMAT, "created": self.created})
+
+    def format_trailer(self) -> bytes:
+        """Return the last line of the file."""
+        return canonical_json.dumps(
+            {"lines": self.lines, "end": self.end, "settings": dict(self.settings), "log": sorted(self.origins or ())}
+        )
+
+
+def read(path: Path) -> Erasures:
+    """Read a list. Raises Malformed if the file is not a complete list."""
+    try:
+        with path.open("rb") as opened:
+            file = (line for line in text_lines(opened) if line.strip())
+            header = canonical_json.loads(next(file, "{}"))
+            if header.get("format") not in _READABLE:
+                message = f"{path} is not a list of erasures ({FORMAT})"
+                raise Malformed(message)
+            erasures = Erasures(to_text(from_text(header["created"])))
+            for fields in map(canonical_json.reread, file):
+                if "lines" not in fields:
+                    erasures.add(_parse_line(fields))
+                    continue
+                if int(fields["lines"]) != erasures.lines:
+                    break
+                if header["format"] == FORMAT:
+                    erasures.end = int(fields["end"])
+                    erasures.origins = frozenset(fields["log"])
+                    erasures.settings = dict(fields["settings"])
+                return erasures
+    except OSError as error:
+        message = f"the list of erasures {path} cannot be read: {error.strerror}"
+        raise Malformed(message) from error
+    except (ValueError, TypeError, KeyError, AttributeError) as error:
+        message = f"{path} is not a list of erasures: it has a line that cannot be read"
+        raise Malformed(message) from error
+    message = f"the list of erasures {path} was cut short: write it again with mnemolog erasures list"
+    raise Malformed(message)
+
+
+def _parse_line(fields: Mapping[str, Any]) -> Line | Protection:
+    """Raises ValueError for an unknown kind of line, which must never be taken for an erasure."""
+    match fields["how"]:
+        case "erased" | "hidden" | "revoked" as how:
+            return Line(how, fields["stream"], fields["subject"], tuple(fields["links"]))
+        case "revised":
+            return RevisedLine.model_validate(fields)
+        case "policy":
+            return PolicyLine.model_validate(fields)
+        case _:
+            return PersonLine.model_validate(fields)

@@ -1,0 +1,208 @@
+"""The part of a list of erasures that is about what still exists: holds, revisions and retention policies.
+
+`Survey` finds them in the log that is listed. `find_people` and `RevisionPlanner` find them again in a restored log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator, Sequence
+from typing import Any, Literal
+
+from mnemolog.audit.log_reader import Facts, pages
+from mnemolog.audit.transfer.identity import ERASED, list_origins
+from mnemolog.audit.transfer.list_file import Erasures, PersonLine, PolicyLine, Protection, RevisedLine
+from mnemolog.domain.aggregates.memory import MemoryAdded
+from mnemolog.domain.aggregates.message import MessageAdded
+from mnemolog.domain.aggregates.person import PersonErased, PersonErasing, PersonHeld
+from mnemolog.domain.aggregates.policy import RetentionChange, SetRetention, Tenant
+from mnemolog.domain.aggregates.session import EventAppended, SessionCreated
+from mnemolog.domain.aggregates.space import SpaceCreated
+from mnemolog.domain.codec import decode_fact, link_of
+from mnemolog.domain.custody import OnRestore, select_types
+from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.ports.audit import OnProgress
+from mnemolog.domain.revisions import is_overruled, plan_repeat, summarize
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
+from mnemolog.domain.values.schema import Command, Payload, dump_given
+from mnemolog.domain.values.streams import tenant_of
+
+_REVISING = select_types(OnRestore.REVISE)
+_NOTES = select_types(OnRestore.HOLD, OnRestore.WARN) | {PersonErased.TYPE}
+_POLICIES = select_types(OnRestore.SET_POLICY)
+_NAMING = frozenset(
+    kind.TYPE
+    for kind in (MemoryAdded, MessageAdded, SpaceCreated, SessionCreated, EventAppended, PersonHeld, PersonErasing)
+)
+_Subject = tuple[str, str]
+"""A stream, and a subject in it."""
+
+
+class Survey:
+    """Is shown every fact of a log once, and notes the log's identity and where its protections are."""
+
+    def __init__(self) -> None:
+        self.origins: set[str] = set()
+        self._revised: set[_Subject] = set()
+        self._notes: dict[str, tuple[Literal["held", "erasing"], str]] = {}
+        self._policies: dict[str, list[Fact]] = {}
+
+    def take(self, record: FactRecord) -> None:
+        """Look at one fact."""
+        self.origins.update(list_origins(record))
+        kind, stream = record.headers["ce_type"], record.headers["stream"]
+        if kind in _REVISING and _is_revision(decode_fact(record, linked=False).payload):
+            self._revised.add((stream, record.headers["ce_subject"]))
+        elif kind in _POLICIES:
+            self._policies.setdefault(stream, []).append(decode_fact(record, linked=False))
+        elif kind in _NOTES:
+            match decode_fact(record, linked=False).payload:
+                case PersonHeld(user=user):
+                    self._notes[stream] = "held", user
+                case PersonErasing(user=user, what="erasure"):
+                    self._notes[stream] = "erasing", user
+                case _:
+                    self._notes.pop(stream, None)
+
+    async def list_protections(self, log: Facts, partitions: int, on_progress: OnProgress) -> AsyncIterator[Protection]:
+        """Yield the lines. If anything was revised or anybody is held, this reads the log again."""
+        for stream, facts in self._policies.items():
+            yield PolicyLine(stream=stream, at=facts[-1].time, days=_fold_policy(facts))
+        if not (self._revised or self._notes):
+            return
+        witnesses = _Witnesses({(tenant_of(stream), user) for stream, (_, user) in self._notes.items()})
+        for partition in range(partitions):
+            histories = _Histories(self._revised)
+            async for record in _read_facts(log, partition, on_progress):
+                histories.take(record)
+                witnesses.take(record)
+            for (stream, subject), facts in histories.facts.items():
+                if revision := summarize(facts):
+                    yield RevisedLine(stream=stream, subject=subject, link=facts[0].link.hex(), revision=revision)
+        first_notes = {(how, tenant_of(stream), user): stream for stream, (how, user) in reversed(self._notes.items())}
+        for (how, tenant, user), stream in first_notes.items():
+            yield PersonLine(how=how, stream=stream, witnesses=dict(witnesses.by_person[tenant, user].values()))
+
+
+def _is_revision(payload: Payload) -> bool:
+    """Tell whether a fact may be a revision. An update that is no undo is an ordinary write."""
+    return "content" not in type(payload).model_fields or bool(getattr(payload, "undo", None))
+
+
+def _fold_policy(facts: Sequence[Fact]) -> RetentionChange:
+    days: dict[str, Any] = dict.fromkeys(RetentionChange.model_fields)
+    for fact in facts:
+        days |= dump_given(fact.payload)
+    return RetentionChange(**days)
+
+
+async def _read_facts(log: Facts, partition: int, on_progress: OnProgress) -> AsyncIterator[FactRecord]:
+    async for page in pages(log, partition, on_progress=on_progress):
+        for record in _select_facts(page):
+            yield record
+
+
+def _select_facts(page: Sequence[FactRecord]) -> Iterator[FactRecord]:
+    return (record for record in page if record.value is not None and record.key != CONTROL_KEY)
+
+
+class _Histories:
+    """Collects all facts of some memories and messages. One that is erased, or partly so, is left out."""
+
+    def __init__(self, wanted: set[_Subject]) -> None:
+        self.facts: dict[_Subject, list[Fact]] = {}
+        self._wanted = wanted
+        self._streams = {stream for stream, _ in wanted}
+
+    def take(self, record: FactRecord) -> None:
+        stream = record.headers["stream"]
+        subject = stream, record.headers["ce_subject"]
+        if subject not in self._wanted and not (stream in self._streams and record.headers["ce_type"] in ERASED):
+            return
+        fact = decode_fact(record)
+        if isinstance(fact.payload, Erased):
+            for gone in fact.payload.took:
+                self.facts.pop((stream, gone.subject), None)
+        elif isinstance(fact.payload, MemoryAdded | MessageAdded):
+            self.facts[subject] = [fact]
+        elif subject in self.facts:
+            self.facts[subject].append(fact)
+
+
+class _Witnesses:
+    """Finds in each slot the oldest fact that names a person. A backup with lasting data of the person has one."""
+
+    def __init__(self, people: set[tuple[str, str]]) -> None:
+        self.by_person: dict[tuple[str, str], dict[int, tuple[str, int]]] = {person: {} for person in people}
+        self._tenants = {tenant for tenant, _ in people}
+
+    def take(self, record: FactRecord) -> None:
+        if record.headers["tenant"] not in self._tenants or record.headers["ce_type"] not in _NAMING:
+            return
+        fact = decode_fact(record, linked=False)
+        for place, user in enumerate(_list_names(fact.payload)):
+            slots = self.by_person.get((fact.tenant, user))
+            if slots is not None and fact.slot not in slots:
+                slots[fact.slot] = link_of(record).hex(), place
+
+
+def _list_names(payload: Payload) -> Sequence[str]:
+    match payload:
+        case MemoryAdded(invoker=user) | MessageAdded(invoker=user) | SpaceCreated(user=user):
+            return [user]
+        case PersonHeld(user=user) | PersonErasing(user=user) | EventAppended(emitter={"id": str(user)}):
+            return [user]
+        case SessionCreated(participants=users):
+            return users
+        case _:
+            return []
+
+
+async def find_people(log: Facts, partitions: int, erasures: Erasures, on_progress: OnProgress) -> dict[str, str]:
+    """Return the names of a list's people by the streams of their lines, as far as this log knows them."""
+    lines: dict[str, list[PersonLine]] = {}
+    for line in erasures.people:
+        for link in line.witnesses:
+            lines.setdefault(link, []).append(line)
+    names = {}
+    for partition in range(partitions if lines else 0):
+        async for record in _read_facts(log, partition, on_progress):
+            if record.headers["ce_type"] in _NAMING:
+                link = link_of(record).hex()
+                for line in lines.get(link, ()):
+                    place = line.witnesses[link]
+                    for user in _list_names(decode_fact(record).payload)[place : place + 1]:
+                        names[line.stream] = user
+    return names
+
+
+class RevisionPlanner:
+    """Follows a log, and says which commands would bring it in line with a list's revisions and policies."""
+
+    def __init__(self, log: Facts, partitions: int, erasures: Erasures, *, with_policies: bool) -> None:
+        """A policy has no link that ties it to one log. So it is set only `with_policies`."""
+        self._log = log
+        self._erasures = erasures
+        self._histories = _Histories({(line.stream, line.subject) for line in erasures.revised.values()})
+        self._policies: dict[str, list[Fact]] = {stream: [] for stream in erasures.policies if with_policies}
+        self._offsets = [0] * (partitions if erasures.revised or self._policies else 0)
+
+    async def plan(self, on_progress: OnProgress) -> dict[_Subject, Command]:
+        """Read what is new in the log, and return the next command for each thing that needs one."""
+        for partition, start in enumerate(self._offsets):
+            async for page in pages(self._log, partition, start, on_progress=on_progress):
+                self._offsets[partition] = page[-1].offset + 1
+                for record in _select_facts(page):
+                    self._histories.take(record)
+                    if record.headers["stream"] in self._policies:
+                        self._policies[record.headers["stream"]].append(decode_fact(record, linked=False))
+        commands: dict[_Subject, Command] = {}
+        for stream, facts in self._policies.items():
+            policy = self._erasures.policies[stream]
+            if not is_overruled(facts, policy.at) and _fold_policy(facts).model_dump() != policy.days.model_dump():
+                commands[stream, "policy"] = SetRetention(target=Tenant(), parts=(policy.days,))
+        for subject, facts in self._histories.facts.items():
+            line = self._erasures.revised.get(facts[0].link.hex())
+            if line is not None and (command := plan_repeat(facts, line.revision)):
+                commands[subject] = command
+        return commands

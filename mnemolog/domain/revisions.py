@@ -1,0 +1,142 @@
+"""Repeat in a restored log what callers have retired, restored, undone and withdrawn since the backup.
+
+1. A `Revision` sums up these decisions about one memory or message. It has no texts: an earlier text is named by the
+   link of the fact that wrote it.
+2. Times rise within a stream, whatever the clock does. So a revision yields to a later decision in the log, and an old
+   list changes nothing. What a restore has written is no decision of a caller.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict
+
+from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryRestored, MemoryRetired, MemoryTarget, parse_expiry
+from mnemolog.domain.aggregates.message import MessageAdded, MessageReinstated, MessageWithdrawn, message_of
+from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireMemory
+from mnemolog.domain.aggregates.undo import SetWithdrawn, Standing, Step, Undo, UndoTarget
+from mnemolog.domain.idempotency import WORKERS
+from mnemolog.domain.reversal import plan_steps, trace_intent
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.ids import proposal_id
+from mnemolog.domain.values.schema import Command, Id
+
+RESTORER = f"{WORKERS}restore"
+"""The actor of the commands that a restore sends."""
+
+
+class Move(BaseModel):
+    """The last decision about a memory's standing, or about a message's withdrawal. `at` is in µs."""
+
+    model_config = ConfigDict(frozen=True)
+    to: Standing | Literal["withdrawn"]
+    at: int
+    undo: Id | None = None
+
+
+class Reversion(BaseModel):
+    """An undo gave a memory the text that it first had after the fact with this `link`."""
+
+    model_config = ConfigDict(frozen=True)
+    link: str
+    at: int
+    undo: Id
+
+
+class Revision(BaseModel):
+    """What callers have decided about a memory or a message after they wrote it."""
+
+    model_config = ConfigDict(frozen=True)
+    move: Move | None = None
+    reversions: tuple[Reversion, ...] = ()
+
+
+def summarize(facts: Sequence[Fact]) -> Revision | None:
+    """Return the revision in all facts of one memory or message; None if they contain no such decision."""
+    if isinstance(facts[0].payload, MessageAdded):
+        moves = _list_message_moves(facts)
+        return Revision(move=moves[-1][1]) if moves else None
+    trace, move, reversions = trace_intent(facts), None, []
+    for fact, state in trace:
+        undo = getattr(fact.payload, "undo", None)
+        if isinstance(fact.payload, MemoryRetired | MemoryRestored):
+            move = Move(to=state.standing, at=fact.time, undo=undo)
+        elif undo:
+            first = next(earlier for earlier, then in trace if then.text == state.text)
+            reversions.append(Reversion(link=first.link.hex(), at=fact.time, undo=undo))
+    return Revision(move=move, reversions=tuple(reversions)) if move or reversions else None
+
+
+def plan_repeat(facts: Sequence[Fact], revision: Revision) -> Command | None:
+    """Return the next command that brings a memory or a message in line with a revision; None if it is in line."""
+    if isinstance(facts[0].payload, MessageAdded):
+        return _plan_withdrawal(facts, revision.move) if revision.move else None
+    moving = _plan_move(facts, revision.move) if revision.move else None
+    return moving or _plan_reversion(facts, revision.reversions)
+
+
+def is_overruled(facts: Sequence[Fact], at: int) -> bool:
+    """Tell whether these facts contain the decision of that time (µs), or a later one."""
+    return any(fact.time >= at and fact.actor != RESTORER for fact in facts)
+
+
+def _list_message_moves(facts: Sequence[Fact]) -> list[tuple[Fact, Move]]:
+    moves = []
+    for fact in facts:
+        if isinstance(fact.payload, MessageWithdrawn):
+            moves.append((fact, Move(to="withdrawn", at=fact.time, undo=fact.payload.undo)))
+        elif isinstance(fact.payload, MessageReinstated):
+            moves.append((fact, Move(to="current", at=fact.time, undo=fact.payload.undo)))
+    return moves
+
+
+def _plan_withdrawal(facts: Sequence[Fact], move: Move) -> Command | None:
+    moves = _list_message_moves(facts)
+    if move.to == (moves[-1][1].to if moves else "current") or is_overruled([fact for fact, _ in moves], move.at):
+        return None
+    step = SetWithdrawn(message=message_of(facts[0].subject), withdrawn=move.to == "withdrawn")
+    return _make_undo(facts[0], move.undo, [step])
+
+
+def _plan_move(facts: Sequence[Fact], move: Move) -> Command | None:
+    trace = trace_intent(facts)
+    meant = [fact for fact, _ in trace if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
+    if move.to == "withdrawn" or is_overruled(meant, move.at):
+        return None
+    now, target = trace[-1][1], MemoryTarget(memory=facts[0].subject)
+    moves = [fact for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
+    retired = bool(moves) and isinstance(moves[-1].payload, MemoryRetired)
+    if move.undo is None and move.to in {"current", "kept"}:
+        # A caller also restores what was replaced or has expired, which leaves the intended standing as it is.
+        lapsed = (retired and moves[-1].time < move.at) or 0 < parse_expiry(now.text.expires) <= move.at
+        return RestoreMemory(target=target) if lapsed or now.standing in {"removed", "undone"} else None
+    if now.standing == move.to:
+        return None
+    if move.undo is None and not retired:
+        return RetireMemory(target=target)
+    return _make_undo(facts[0], move.undo, plan_steps(facts, now._replace(standing=move.to)))
+
+
+def _plan_reversion(facts: Sequence[Fact], reversions: Sequence[Reversion]) -> Command | None:
+    """Go back to the newest reverted text that the log has; the others were written after the backup."""
+    trace = trace_intent(facts)
+    texts = {fact.link.hex(): state.text for fact, state in trace}
+    reversion = next((newest for newest in reversed(reversions) if newest.link in texts), None)
+    writes = [fact for fact, _ in trace if not isinstance(fact.payload, MemoryRetired | MemoryRestored)]
+    if reversion is None or is_overruled(writes, reversion.at):
+        return None
+    steps = plan_steps(facts, trace[-1][1]._replace(text=texts[reversion.link]))
+    restored_since = any(fact.time > reversion.at and isinstance(fact.payload, MemoryRestored) for fact, _ in trace)
+    if restored_since and trace[-1][1].text == texts[reversion.link]._replace(expires=None):
+        return None  # restoring has dropped the expiry, which must not come back
+    return _make_undo(facts[0], reversion.undo, steps) if steps else None
+
+
+def _make_undo(added: Fact, undo: str | None, steps: Sequence[Step]) -> Undo:
+    """Return an undo under the id of the original one, so that it can be taken back as before."""
+    assert isinstance(added.payload, MemoryAdded | MessageAdded)  # noqa: S101 -- for the type checker
+    identifier = undo or proposal_id("restore", added.stream)
+    target = UndoTarget(agent=added.payload.agent, invoker=added.payload.invoker, undo=identifier)
+    return Undo(target=target, parts=tuple(steps))
