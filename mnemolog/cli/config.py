@@ -18,7 +18,9 @@ from mnemolog.cli.terminal.options import (
     add_verbs,
 )
 from mnemolog.runtime.settings.checks import LOOPBACK
-from mnemolog.runtime.settings.settings import MEANINGS, PREFIX, Settings
+from mnemolog.runtime.settings.kept import read_kept
+from mnemolog.runtime.settings.loading import NamedSettings
+from mnemolog.runtime.settings.settings import Settings
 
 
 def hints(settings: Settings) -> Iterator[str]:
@@ -47,7 +49,9 @@ def _is_remote(url: str) -> bool:
 def add_config(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog config`."""
     group = add_verbs(parser)
-    show = add_subcommand(group, "show", "print every setting, its value and what it means; secrets are masked")
+    show = add_subcommand(
+        group, "show", "print every setting, its value, its source and what it means; secrets are masked"
+    )
     check = add_subcommand(
         group, "check", "say what is wrong with the settings, without starting anything; exit code 2 if it is"
     )
@@ -63,14 +67,28 @@ def add_config(parser: argparse.ArgumentParser) -> None:
 
 def _show(settings: Settings, options: argparse.Namespace) -> int:
     from mnemolog.cli.terminal.tables import read_by_a_person, table
-    from mnemolog.runtime.settings.reference import describe_settings, mask_secrets
+    from mnemolog.runtime.settings.reference import describe_settings, list_rows
 
+    sources = _find_sources(settings, options.named)
     if options.json or not read_by_a_person():
-        sys.stdout.write(describe_settings(settings, as_json=options.json))
+        sys.stdout.write(describe_settings(settings, sources, as_json=options.json))
         return 0
-    rows = [(f"{PREFIX}{name.upper()}", str(value), MEANINGS[name]) for name, value in mask_secrets(settings).items()]
-    table(("setting", "value", "what it is"), rows)
+    rows = [
+        (name, value, source or "default", meaning) for name, value, source, meaning in list_rows(settings, sources)
+    ]
+    table(("setting", "value", "from", "what it is"), rows)
     return 0
+
+
+def _find_sources(settings: Settings, named: NamedSettings) -> dict[str, str]:
+    """Return where each value comes from that is not the default."""
+    sources = dict(named.sources)
+    for name, kept in (read_kept(settings.data) if settings.runtime == "embedded" else {}).items():
+        if name not in named:
+            sources[name] = f"the folder {settings.data}, named by {kept.by} on {kept.since}"
+        elif kept.value != named[name]:
+            sources[name] += f"; the folder keeps {kept.value} until it is opened with this"
+    return sources
 
 
 def _run_rules(settings: Settings, options: argparse.Namespace) -> int:

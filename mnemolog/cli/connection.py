@@ -38,7 +38,7 @@ def read_client_arguments(settings: Settings, options: argparse.Namespace) -> di
     """Return the arguments for `Memory` or `AsyncMemory`."""
     if url := find_server(options):
         return {"where": url, "token": options.token, "tenant": options.tenant}
-    return {"where": settings.data, "model": settings.model, "tenant": options.tenant}
+    return {"where": settings.data, "settings": options.named, "tenant": options.tenant}
 
 
 @contextmanager

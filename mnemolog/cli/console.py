@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import json
 import sys
 from dataclasses import replace
+from typing import Any
 
 from mnemolog.cli.terminal.options import add_common_options, add_runtime_option
 from mnemolog.runtime.console.links import Links, only_tenant
@@ -14,6 +16,8 @@ from mnemolog.runtime.deployment import operator
 from mnemolog.runtime.embedded.first_start import address
 from mnemolog.runtime.embedded.tenants import DEFAULT, choose_tenant
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.sharing.guest import Guest
+from mnemolog.runtime.sharing.protocol import DESCRIBE_MODEL, Call, HolderGone
 
 
 def add_console(parser: argparse.ArgumentParser) -> None:
@@ -40,7 +44,23 @@ def _run(settings: Settings, options: argparse.Namespace) -> int:
     from mnemolog.runtime.embedded.server import serve
 
     sys.stderr.write(f"No server runs on {require_folder(settings).path}, so the console runs here until Ctrl-C.\n")
-    return serve(replace(settings, host="127.0.0.1", port=0, console="on", no_auth=False), print_link)
+    # Programs go on through this server, so it uses their embedding model, and learns nothing by itself.
+    embedding = {} if "model" in options.named else _find_embedding_model(settings)
+    viewer = replace(settings, extract_url="", learn_after=0, **embedding)
+    return serve(replace(viewer, host="127.0.0.1", port=0, console="on", no_auth=False), print_link)
+
+
+def _find_embedding_model(settings: Settings) -> dict[str, Any]:
+    """Return the settings for the model of the folder's holder, or else for that of its index."""
+    from mnemolog.projections.edge_index.migration import models_in
+
+    guest = Guest(settings.data, None)
+    try:
+        return dict(json.loads(guest.call(Call(DESCRIBE_MODEL)).body))
+    except HolderGone:
+        return {"model": next(models_in(require_folder(settings).vectors), settings.model)}
+    finally:
+        guest.disconnect()
 
 
 async def _find_tenant(settings: Settings) -> str:

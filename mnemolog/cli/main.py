@@ -19,7 +19,8 @@ from mnemolog.domain.values.errors import MnemologError
 from mnemolog.runtime.monitoring import logs
 from mnemolog.runtime.process import setup, threads
 from mnemolog.runtime.process.extras import explain_missing_module
-from mnemolog.runtime.settings.loading import expand_home, load
+from mnemolog.runtime.settings.kept import apply_kept, keep_settings
+from mnemolog.runtime.settings.loading import check_settings, expand_home, read_named
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.version import read_version
 
@@ -73,6 +74,8 @@ _SETTINGS = (
     *("audit_key", "audit_heads", "audit_also"),
 )
 """Options that override settings."""
+_KEEPING = frozenset({"serve", "console", "people", "erase", "erasures", "retention", "tokens", "clients", "publish"})
+"""Commands whose grace and retention settings are kept in the folder. `Memory` does that for those that use it."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -105,6 +108,7 @@ def _run_command(given: Sequence[str]) -> int:
         logs.configure(settings.log_level, settings.log_format)
         if getattr(options, "needs_tenant", False) and options.tenant is None:
             options.tenant = find_only_tenant(settings)
+        _keep_named_settings(settings, options)
         return int(options.run(settings, options))
     except BadConfiguration as error:
         sys.stderr.write("".join(f"mnemolog: {line}\n" for line in str(error).splitlines()))
@@ -133,6 +137,7 @@ def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
     # The other commands are needed only for the help, or to suggest one.
     for name in [named] if named and arguments and arguments[0] == named else _COMMANDS:
         command = add_subcommand(commands, name, _COMMANDS[name])
+        command.set_defaults(command_name=name)
         if arguments is None or name == named:
             add = getattr(import_module(f"mnemolog.cli.{_MODULES.get(name, name)}"), f"add_{name}")
             add(command)
@@ -141,4 +146,16 @@ def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
 
 def _load_settings(options: argparse.Namespace) -> Settings:
     given = {name: getattr(options, name, None) for name in _SETTINGS}
-    return load(given, getattr(options, "config", None))
+    options.named = read_named(given, getattr(options, "config", None))
+    return apply_kept(check_settings(options.named), except_for=options.named)
+
+
+def _keep_named_settings(settings: Settings, options: argparse.Namespace) -> None:
+    """Write the grace and retention settings to the folder, if the command works on it. A preview changes nothing."""
+    if settings.runtime != "embedded" or options.command_name not in _KEEPING:
+        return
+    if getattr(options, "dry_run", False) or getattr(options, "to", None):
+        return
+    creates = options.command_name in {"serve", "publish"} or getattr(options, "verb", None) == "create"
+    if creates or (settings.data / "mnemolog.db").exists():
+        keep_settings(settings.data, options.named)

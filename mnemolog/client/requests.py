@@ -55,6 +55,12 @@ class HttpAnswer:
     server: str = "the server"
 
 
+class RandomKey(str):
+    """An idempotency key that the caller has not chosen."""
+
+    __slots__ = ()
+
+
 class AddedMany(NamedTuple):
     """The memories that were added, and the first refusal."""
 
@@ -74,7 +80,7 @@ class ClientRequest(Generic[T]):
     read: Callable[[Any], T]
     body: Json | None = None
     query: Mapping[str, Any] = field(default_factory=dict)
-    key: str = field(default_factory=lambda: str(uuid.uuid4()))
+    key: str = field(default_factory=lambda: RandomKey(uuid.uuid4()))
     operation: str = ""
     arguments: Json = field(default_factory=dict)
     timeout: float | None = None

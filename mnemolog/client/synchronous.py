@@ -18,7 +18,7 @@ from mnemolog.client.learning import Learned, Origin, UndoPlan
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.recall import Context, MessageHits, Sources
 from mnemolog.client.requests import ClientRequest, Name
-from mnemolog.client.transport import FolderOptions, Token, Verify, open_transport
+from mnemolog.client.transport import FolderOptions, Token, Verify, merge_settings, open_transport
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
 
 T = TypeVar("T")
@@ -31,7 +31,7 @@ class Memory:
     A folder needs no server, and any number of programs may have it open.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 -- how to open it, by name
         self,
         where: str | os.PathLike[str] | None = None,
         *,
@@ -41,6 +41,10 @@ class Memory:
         tenant: str | None = None,
         model: str | None = None,
         exclusive: bool = False,
+        extract_url: str | None = None,
+        extract_model: str | None = None,
+        extract_key: str | None = None,
+        settings: Mapping[str, Any] | None = None,
     ) -> None:
         """Open a folder, `Memory("./memory")`, or use a server, `Memory("http://…", token="…")`.
 
@@ -49,9 +53,14 @@ class Memory:
         up to `patience` seconds. `verify` is a CA bundle or an SSLContext.
 
         In a folder, `tenant` is needed only if there are several, `model` replaces MNEMOLOG_MODEL, and `exclusive`
-        keeps other processes out. Raises FolderInUse, Invalid, Unavailable.
+        keeps other processes out. `extract_url`, `extract_model` and `extract_key` name the language model that learns
+        for this program. `settings` replaces other variables: `{"grace_days": 365}`. The folder ":memory:" is a
+        temporary one, which is deleted when it is closed. Raises FolderInUse, Invalid, Unavailable.
         """
-        self._transport = open_transport(where, token, verify, FolderOptions(tenant, model, exclusive, patience))
+        named = merge_settings(
+            settings, model=model, extract_url=extract_url, extract_model=extract_model, extract_key=extract_key
+        )
+        self._transport = open_transport(where, token, verify, FolderOptions(tenant, exclusive, patience, named))
         self._patience = patience
         self._answered = False
 

@@ -10,16 +10,19 @@ import os
 import re
 import ssl
 import weakref
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
 from mnemolog.client.errors import Invalid
-from mnemolog.client.requests import ClientRequest, HttpAnswer
+from mnemolog.client.requests import ClientRequest, HttpAnswer, RandomKey
+from mnemolog.domain.values.errors import FolderInUse
 
 _TENANT = re.compile(r"[^/\s][^/]*(/[^/]+)?")
 _LONGEST_TENANT = 256
+_TEMPORARY = ":memory:"
 _HOST = re.compile(r"[\w.-]+:[0-9]+")
 Token = str | Callable[[], str]
 """A token, or a function that returns the one that is valid now."""
@@ -52,9 +55,18 @@ class FolderOptions:
     """The arguments of `Memory` that say how to open a folder."""
 
     tenant: str | None = None
-    model: str | None = None
     exclusive: bool = False
     patience: float = 60.0
+    settings: Mapping[str, Any] = field(default_factory=dict)
+
+
+def merge_settings(settings: Mapping[str, Any] | None, **arguments: str | None) -> Mapping[str, Any]:
+    """Return the `settings` argument of `Memory` with those settings that have an argument of their own."""
+    given = {name: value for name, value in arguments.items() if value}
+    if settings is not None and not isinstance(settings, Mapping):
+        message = 'settings is a mapping of names to values, such as {"grace_days": 365}'
+        raise Invalid(message)
+    return {**(settings or {}), **given} if given else {} if settings is None else settings
 
 
 _DEFAULTS = FolderOptions()
@@ -80,46 +92,86 @@ def open_transport(
     if place.lower().startswith(("http://", "https://")):
         from mnemolog.client.http_transport import HttpTransport
 
-        if options.tenant is not None or options.model or options.exclusive:
-            message = "tenant, model and exclusive are for a folder: a server has its own model, a token its tenant"
+        if options.tenant is not None or options.settings or options.exclusive:
+            given = ", ".join(["tenant", "model", "exclusive", *(name for name in options.settings if name != "model")])
+            message = f"{given} are for a folder: a server has its own models and settings, a token its tenant"
             raise Invalid(message)
         return HttpTransport(place, token, verify)
     if "://" in place or _HOST.fullmatch(place):
         message = f"{place} is neither a folder nor the URL of a server, which begins with http:// or https://"
         raise Invalid(message)
+    if place == _TEMPORARY and not Path(place, "mnemolog.db").exists():  # earlier releases made such a folder
+        return FolderTransport(None, options)
     return FolderTransport(Path(place), options)
+
+
+class _UnansweredWrites:
+    """The keys of writes that a suspended holder has not answered, and may still store.
+
+    A program that repeats such a write gets the same key, so that it is stored once. After any other write, an equal
+    call is no repeat any more.
+    """
+
+    def __init__(self) -> None:
+        self._keys: dict[tuple[str, int], str] = {}
+
+    @contextmanager
+    def choose_key(self, request: ClientRequest[Any], arguments: bytes) -> Iterator[str]:
+        """Provide the idempotency key for one attempt."""
+        write, is_random = (request.operation, hash(arguments)), isinstance(request.key, RandomKey)
+        key = self._keys.pop(write, request.key) if is_random else request.key
+        try:
+            yield key
+        except FolderInUse:
+            if is_random:
+                self._keys[write] = key
+            raise
+        if request.method != "GET":
+            self._keys.clear()
 
 
 class FolderTransport:
     """A folder. The service runs in this process, or in another that has opened the folder first."""
 
-    def __init__(self, folder: Path, options: FolderOptions = _DEFAULTS) -> None:
-        """Open the folder. Raises FolderInUse, Invalid, Unavailable."""
+    def __init__(self, folder: Path | None, options: FolderOptions = _DEFAULTS) -> None:
+        """Open the folder, or else a temporary one. Raises FolderInUse, Invalid, Unavailable."""
         tenant = options.tenant
         if tenant is not None and not (
             _TENANT.fullmatch(tenant) and tenant.isprintable() and len(tenant) <= _LONGEST_TENANT
         ):
             message = f"a tenant is a name, or provider/subscriber, of at most {_LONGEST_TENANT} characters"
             raise Invalid(message)
+        from mnemolog.runtime.settings.settings import BadConfiguration
+
         try:
             from mnemolog.runtime.settings.environment import read_program_settings
             from mnemolog.runtime.sharing.lease import FolderLease
 
-            settings = read_program_settings(folder, options.model)
-            self._lease = FolderLease(settings, tenant, options.patience, exclusive=options.exclusive)
+            named = read_program_settings(options.settings)
+            path = folder and folder.expanduser().resolve()
+            self._lease = FolderLease(path, named, tenant, options.patience, exclusive=options.exclusive)
+        except BadConfiguration as error:
+            raise Invalid(str(error)) from None
         except ModuleNotFoundError as error:
             message = f'a memory in a folder needs {error.name}: pip install ".[embedded]" in a checkout of mnemolog'
             raise Invalid(message) from error
+        self._unanswered = _UnansweredWrites()
         self._finalizer = weakref.finalize(self, self._lease.abandon)
         self._finalizer.atexit = False  # the folder itself is closed when the program ends
 
     def send(self, request: ClientRequest[Any]) -> HttpAnswer:
         """Run a request's use case and wait for the response."""
-        return HttpAnswer(*self._lease.call(request.operation, request.encoded_arguments, request.key))
+        arguments = request.encoded_arguments
+        with self._unanswered.choose_key(request, arguments) as key:
+            reply = self._lease.call(request.operation, arguments, key)
+        return HttpAnswer(reply.status, reply.body, reply.retry_after)
 
     async def asend(self, request: ClientRequest[Any]) -> HttpAnswer:
         """Run a request's use case and await the response."""
-        return HttpAnswer(*await self._lease.acall(request.operation, request.encoded_arguments, request.key))
+        arguments = request.encoded_arguments
+        with self._unanswered.choose_key(request, arguments) as key:
+            reply = await self._lease.acall(request.operation, arguments, key)
+        return HttpAnswer(reply.status, reply.body, reply.retry_after)
 
     def close(self) -> None:
         """Release the folder."""

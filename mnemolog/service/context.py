@@ -95,6 +95,10 @@ class Context:
     traceparent: str = ""
     request_bytes: int | None = None
     """The size of the request, if known. Commands made from a small one need not be measured."""
+    usage: str | None = None
+    """What to record of this call's reads, if its program has its own setting: counts, queries or off."""
+    idle_learner: str | None = None
+    """The tag of the program's endpoint that is to learn from new messages; empty for none, None for the server's."""
     command_id: str | None = None
     """Set by the bus: the first command of this call, also if that is refused."""
     positions: dict[int, Position] = field(default_factory=dict)

@@ -48,6 +48,7 @@ class Conversations(UseCases):
     async def append(self, ctx: Context, request: NewMessages) -> AddedMessages:
         """Add messages to a conversation. If one is refused, all are."""
         parts = tuple(make_part(message.NewMessage, new, role=new.role.upper()) for new in request.messages)
+        parts = tuple(_address_to_learner(ctx, part) for part in parts)
         rows = await self.add_rows(ctx, message.AddMessages(target=_make_target(ctx, request), parts=parts))
         return AddedMessages(items=[Message.from_row(row) for row in rows])
 
@@ -77,7 +78,7 @@ class Conversations(UseCases):
         self.ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
         return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
 
-    @use_case()
+    @use_case(erases=True)
     async def delete(self, ctx: Context, request: ConversationName) -> None:
         """Erase a conversation and what was learned from it; a long one takes several commands."""
         command = message.DeleteConversation(target=_make_target(ctx, request))
@@ -95,7 +96,7 @@ class Conversations(UseCases):
                 raise rejection_error(result)
             facts = result.facts
 
-    @use_case()
+    @use_case(erases=True)
     async def delete_message(self, ctx: Context, request: MessageId) -> None:
         """Erase one message."""
         target = message.MessageTarget(message=normalize_id(request.id, _MESSAGE))
@@ -136,6 +137,13 @@ class Conversations(UseCases):
             if step >= last or len(rows) < step:
                 return list(rows)
             step *= 2
+
+
+def _address_to_learner(ctx: Context, part: message.NewMessage) -> message.NewMessage:
+    """Name the endpoint that may read a message, if the caller has its own. Imports are never read unasked."""
+    if ctx.idle_learner is None or part.created is not None:
+        return part
+    return part.model_copy(update={"learner": ctx.idle_learner})
 
 
 def _make_target(ctx: Context, request: ConversationName) -> message.Conversation:

@@ -110,7 +110,7 @@ class Erasures(UseCases):
         self.ports.record_usage(ctx, "count", found, agent=request.agent, invoker=request.invoker, stream=stream)
         return ErasurePreview(kind=request.kind, as_of=to_text(self.ports.clock()), **counts)
 
-    @use_case("person", "program", "eraser")
+    @use_case("person", "program", "eraser", erases=True)
     async def erase(self, ctx: Context, request: ErasureRequest, *, seconds: float = math.inf) -> Erasure:
         """Hide data at once; the eraser then removes it. For a tenant, stop after about `seconds`."""
         _check_request(ctx, request)

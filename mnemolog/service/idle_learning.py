@@ -27,9 +27,17 @@ _PIECES = 10
 
 
 class IdleLearning:
-    """Learns after `idle` seconds without a new message."""
+    """Learns after `idle` seconds without a new message, from the messages that are `mine`: by default a server's."""
 
-    def __init__(self, learner: Learner, provenance: Provenance, clock: Callable[[], int], idle: float) -> None:
+    def __init__(
+        self,
+        learner: Learner,
+        provenance: Provenance,
+        clock: Callable[[], int],
+        idle: float,
+        mine: Callable[[MessageRow], bool] = lambda row: "learner" not in row,
+    ) -> None:
+        self._mine = mine
         self._learner, self._provenance, self._clock, self._idle = learner, provenance, clock, int(idle * SECOND)
         self._backoffs: dict[int, Backoff] = {}  # by hash, so that no erased name stays here
         self._cursors: dict[int, Place | None] = {}
@@ -68,7 +76,9 @@ class IdleLearning:
         ctx, after = Context(Principal(talk.tenant, ACTOR)), None
         target = Conversation(agent=talk.agent, invoker=talk.user, group=talk.name)
         for _ in range(_PIECES):
-            learned = await self._learner.learn_piece(ctx, target, _is_waiting, after)
+            learned = await self._learner.learn_piece(
+                ctx, target, lambda row: _is_waiting(row) and self._mine(row), after
+            )
             if (after := parse_cursor(learned.next)) is None:
                 return
 

@@ -18,7 +18,7 @@ from mnemolog.service.use_case import UseCases, use_case
 _NOUN = "memory"
 _NO_MODEL = (
     "learning needs a language model: set MNEMOLOG_EXTRACT_URL (such as http://127.0.0.1:11434/v1) and"
-    " MNEMOLOG_EXTRACT_MODEL for the server, or for the program that opens the folder first"
+    " MNEMOLOG_EXTRACT_MODEL for the server or the program, or give `Memory` an extract_url and an extract_model"
 )
 
 

@@ -92,7 +92,7 @@ class Memories(UseCases):
         """Bring a retired memory back, unless another one has its key now."""
         return Entry.from_row(await self._change(ctx, RestoreMemory(target=_make_target(request))))
 
-    @use_case()
+    @use_case(erases=True)
     async def delete(self, ctx: Context, request: ExpectedEntry) -> None:
         """Erase a memory with its history, and those that it has replaced."""
         target = _make_target(request)

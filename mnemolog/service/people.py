@@ -102,7 +102,7 @@ class People(UseCases):
             similar=similar,
         )
 
-    @use_case("program")
+    @use_case("program", erases=True)
     async def erase(self, ctx: Context, request: PersonRef) -> PersonErased:
         """Erase all that was acknowledged about a person before this call. A repeat returns the first erasure."""
         people, user = self.ports.people, request.user

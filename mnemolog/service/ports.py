@@ -63,7 +63,7 @@ class Ports:
             if action == "search" and ctx.principal.inspecting:
                 action = "audit"
             scope = UsageScope(agent, invoker, stream)
-            self.recorder.record_read(ctx.tenant, ctx.principal.actor, action, scope, found, query)
+            self.recorder.record_read(ctx.tenant, ctx.principal.actor, action, scope, found, query, mode=ctx.usage)
 
     async def use_usage_log(self, work: Callable[[Usage], Awaitable[_T]]) -> _T:
         """Open the usage log and work on it, on another thread: it may block."""

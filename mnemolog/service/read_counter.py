@@ -53,16 +53,20 @@ class Recorder:
         clock: Callable[[], int],
         entropy: Callable[[int], bytes],
         *,
+        counts: bool = True,
         queries: bool = False,
         most: int = _MOST,
     ) -> None:
-        """`clock` is in µs, `entropy` returns random bytes, `queries` keeps query texts, `most` limits the records."""
+        """`clock` is in µs, `entropy` returns random bytes, `queries` keeps query texts, `most` limits the records.
+
+        Without `counts`, only reads that ask for it are recorded.
+        """
         self.writing = threading.Lock()
         self.recorded = 0
         self.dropped = 0
         self._clock = clock
         self._entropy = entropy
-        self._queries = queries
+        self._mode = "queries" if queries else "counts" if counts else "off"
         self._most = most
         self._rolling: dict[_Of, _OpenRecord] = {}
         self._changed: set[_Of] = set()
@@ -74,9 +78,20 @@ class Recorder:
         self._lock = threading.Lock()
 
     def record_read(
-        self, tenant: str, actor: str, action: Action, scope: UsageScope, found: int, query: str | None = None
+        self,
+        tenant: str,
+        actor: str,
+        action: Action,
+        scope: UsageScope,
+        found: int,
+        query: str | None = None,
+        *,
+        mode: str | None = None,
     ) -> None:
-        """Count a read of `found` things."""
+        """Count a read of `found` things. A `mode` (counts, queries or off) replaces the recorder's own."""
+        mode = mode or self._mode
+        if mode == "off":
+            return
         if not found and hash((tenant, scope.invoker)) in self._erased:
             scope, query = UsageScope(), None
         at, which = self._clock(), (tenant, actor, action, scope)
@@ -91,7 +106,7 @@ class Recorder:
             rolling.calls += 1
             rolling.found += found
             rolling.last = max(at, rolling.last)
-            if self._queries and query is not None and query not in rolling.queries:
+            if mode == "queries" and query is not None and query not in rolling.queries:
                 rolling.queries = (*rolling.queries, query)[-_QUERIES:]
             self._changed.add(which)
 
@@ -153,6 +168,8 @@ class Recorder:
 
     def record_use(self, tenant: str, actor: str) -> None:
         """Note that a client or a token is being used, for whatever request."""
+        if self._mode == "off":
+            return
         at = self._clock()
         with self._lock:
             self._uses[tenant, actor] = at

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import copy
 from functools import cache
 from typing import Any, get_type_hints
 
@@ -53,6 +54,12 @@ class Services:
         self.erasures = Erasures(ports)
         self.retention = Retention(ports)
         self.credentials = Credentials(ports)
+
+    def with_learner(self, learner: Learner) -> Services:
+        """Return the same use cases with another language model: that of one program on a folder."""
+        services = copy(self)
+        services.learning = Learning(self.ports, learner)
+        return services
 
     async def call(self, ctx: Context, operation: str, arguments: Mapping[str, Any]) -> BaseModel | None:
         """Run a use case by its name, with arguments as JSON has them. Raises ServiceError, Unavailable."""

@@ -18,7 +18,7 @@ from mnemolog.service.context import Context
 from mnemolog.service.ports import Ports
 
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
-_RIGHTS: dict[object, tuple[Right, ...]] = {}
+_DECLARED: dict[object, tuple[tuple[Right, ...], bool]] = {}
 
 
 class UseCases:
@@ -29,15 +29,19 @@ class UseCases:
 
 
 class Signature(NamedTuple):
-    """What a use case takes and returns, and the rights of which its caller needs one."""
+    """What a use case takes and returns, the rights of which its caller needs one, and whether it erases."""
 
     request: type[BaseModel]
     result: type[BaseModel] | None
     rights: tuple[Right, ...]
+    erases: bool
 
 
-def use_case(*rights: Right, anybody: bool = False) -> Callable[[Method], Method]:
-    """Mark a method as a use case for callers with one of `rights`, by default persons and programs, or `anybody`."""
+def use_case(*rights: Right, anybody: bool = False, erases: bool = False) -> Callable[[Method], Method]:
+    """Mark a method as a use case for callers with one of `rights`, by default persons and programs, or `anybody`.
+
+    A program or a command that has called one that `erases` has the folder's files scrubbed before it ends.
+    """
     needed = () if anybody else rights or ("person", "program")
 
     def decorate(method: Method) -> Method:
@@ -46,7 +50,7 @@ def use_case(*rights: Right, anybody: bool = False) -> Callable[[Method], Method
             ctx.principal.require_right(*needed)
             return await method(self, ctx, *args, **kwargs)
 
-        _RIGHTS[run] = needed
+        _DECLARED[run] = needed, erases
         return cast("Method", run)
 
     return decorate
@@ -54,7 +58,8 @@ def use_case(*rights: Right, anybody: bool = False) -> Callable[[Method], Method
 
 def read_signature(method: object) -> Signature | None:
     """Return the signature of a use case; None for anything else."""
-    hints = get_type_hints(method) if callable(method) and method in _RIGHTS else {}
+    hints = get_type_hints(method) if callable(method) and method in _DECLARED else {}
     if "request" not in hints:
         return None
-    return Signature(hints["request"], None if hints["return"] is type(None) else hints["return"], _RIGHTS[method])
+    result = None if hints["return"] is type(None) else hints["return"]
+    return Signature(hints["request"], result, *_DECLARED[method])

@@ -43,7 +43,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 "ordinal": fact.ordinal,
                 "source": fact.source.packed,
                 **map_original_time("said", added.created),
-                **added.model_dump(include={"name", "title", "given"}, exclude_none=True),
+                **added.model_dump(include={"name", "title", "given", "learner"}, exclude_none=True),
             }
             group = keys.by_name("messages", tenant, "group", added.group, added.agent, added.invoker)
             ops = [

@@ -53,7 +53,7 @@ class Sequencer:
     def __init__(self, state: State, rules: Rules, *, partition: int = 0, partitions: int = 1) -> None:
         """`state` must include all facts of the partition."""
         self.state = state
-        self._rules = rules
+        self.rules = rules
         self._partition = partition
         self._partitions = partitions
 
@@ -144,7 +144,7 @@ class Sequencer:
         if (partition := partition_of(read.slot, self._partitions)) != self._partition:
             detail = f"slot {read.slot} belongs to partition {partition}; name it, or publish to the inbox"
             return Rejected(Reason.MISROUTED, detail)
-        return decide(self.state, read, at, source, self._rules)
+        return decide(self.state, read, at, source, self.rules)
 
     def _was_erased_since(self, record: CommandRecord) -> bool:
         """Return whether facts of a repeated command have been erased. Then the repetition must be removed, too."""

@@ -90,6 +90,10 @@ class SequencerLoop:
         self._intake = CommandIntake()
         return read
 
+    def change_rules(self, rules: Rules) -> None:
+        """Decide later batches under other rules, which must have the same window. Any thread may call this."""
+        self._rules = rules
+
     async def catch_up(self) -> int:
         """Bring the snapshot to the end of the facts without taking the partition; return the records read."""
         state = self._standby = self._standby or await self._load_state()
@@ -160,6 +164,7 @@ class SequencerLoop:
 
     async def _commit(self, taken: Sequence[CommandRecord], decided: Callable[[Sequencer], Transaction]) -> Transaction:
         sequencer, state = self._require_sequencer(), self.state
+        sequencer.rules = self._rules
         self._sequencer = None  # restored after the commit: after any error, only `start` helps
         transaction = decided(sequencer)
         begun = time.monotonic()

@@ -51,6 +51,7 @@ from mnemolog.runtime.process import pool
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.search.model import load_embedder
 from mnemolog.runtime.settings.checks import is_key
+from mnemolog.runtime.settings.kept import list_graces
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
@@ -74,6 +75,12 @@ def former_rules(settings: Settings) -> Sequence[Rules]:
             f" {settings.former_rules} is none: {error}"
         )
         raise BadConfiguration(message) from None
+
+
+def _list_kept_rules(settings: Settings) -> Sequence[Rules]:
+    """Return the rules under each grace period that the data folder has kept."""
+    graces = list_graces(settings.data) if settings.runtime == "embedded" else []
+    return [replace(settings, grace_days=days).rules() for days in graces]
 
 
 def _parse_rules(line: str) -> Rules:
@@ -174,7 +181,7 @@ def _check(settings: Settings, partitions: int, on_progress: OnProgress) -> Chec
         partitions,
         lambda: _create_state(rules),
         project,
-        candidates(rules, former_rules(settings)),
+        candidates(rules, [*former_rules(settings), *_list_kept_rules(settings)]),
         on_progress=on_progress,
     )
 

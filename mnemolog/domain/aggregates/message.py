@@ -33,7 +33,7 @@ from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import BATCH_LIMIT
-from mnemolog.domain.values.schema import Command, Id, Instant, Json, Name, Part, Payload, Target, dump_given
+from mnemolog.domain.values.schema import Command, Id, Instant, Json, Name, Part, Payload, Target, dump_given, nonempty
 from mnemolog.domain.values.streams import stream, tenant_of
 
 MessageRole = Literal["USER", "ASSISTANT", "SYSTEM", "TOOL"]
@@ -71,6 +71,7 @@ class NewMessage(Part):
 
     `created`: when it was said, if it comes from another system. `name`: its speaker. `title`: the conversation's title
     from now on. `given`: what its writer was given to answer with; an empty list records that there was nothing.
+    `learner`: the tag of the only endpoint that may learn from it unasked; empty for none. Otherwise the rules decide.
     """
 
     role: MessageRole
@@ -80,6 +81,7 @@ class NewMessage(Part):
     name: Name | None = None
     title: Name | None = None
     given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] | None = None
+    learner: Annotated[str, Field(max_length=64)] | None = None
 
 
 class AddMessage(Command):
@@ -133,6 +135,7 @@ class MessageAdded(Payload):
     title: str | None = None
     given: list[Given] | None = None
     learn: bool = False
+    learner: str | None = None
 
 
 class MessageRead(Payload):
@@ -252,8 +255,10 @@ def add(seen: StateReader, case: DecisionContext, command: AddMessage | AddMessa
     drafts = []
     for nth, part in enumerate(command.parts):
         fields = dump_given(part)
-        if case.rules.learning and part.role in SPOKEN_ROLES and part.created is None:  # not for imports
-            fields["learn"] = True
+        fields.pop("learner", None)
+        wanted = case.rules.learning if part.learner is None else bool(part.learner)
+        if wanted and part.role in SPOKEN_ROLES and part.created is None:  # not for imports
+            fields |= {"learn": True, **nonempty(learner=part.learner)}
         drafts.append(Draft(name, entry(case.new_id(nth)), MessageAdded(**whose, number=number + nth, **fields), nth))
     return drafts
 

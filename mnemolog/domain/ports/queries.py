@@ -102,6 +102,7 @@ class MessageRow(TypedDict):
     given: NotRequired[list[GivenRow]]
     piece: NotRequired[str | None]
     learn: NotRequired[bool]
+    learner: NotRequired[str]
     withdrawn: NotRequired[bool]
     undo: NotRequired[str]
 

@@ -154,6 +154,11 @@ class LogLoop:
         if self.failed is not None:
             run_blocking(self.store.close())  # only now, because other threads read it until they are stopped
 
+    def change_policy(self, rules: Rules, command_days: int) -> None:
+        """Decide later commands under other rules, and keep commands for another time. Any thread may call this."""
+        self._sequencing.change_rules(rules)
+        self._command_days = command_days
+
     def finish_erasures(self) -> int:
         """Block until the eraser is done and the database has no trace of what it took. Raises Unavailable.
 

@@ -33,12 +33,15 @@ from mnemolog.runtime.retention.auditor_key import receipt_key
 from mnemolog.runtime.retention.loop import EmbeddedRetention, RetentionPorts
 from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.runtime.retention.remains import vectors
-from mnemolog.runtime.retention.usage_log import UsageFlusher, recorder, show_usage
+from mnemolog.runtime.retention.usage_log import UsageFlusher, show_usage
 from mnemolog.runtime.search.index_thread import IndexThread, make_lazy_index
 from mnemolog.runtime.search.model import WaitingEmbedder
+from mnemolog.runtime.settings.kept import apply_kept
 from mnemolog.runtime.settings.nightly import NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import propose_each
+from mnemolog.service.learner import Learner
+from mnemolog.service.read_counter import Recorder
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
@@ -49,8 +52,13 @@ class Parts:
 
     def __init__(self, settings: Settings, folder: Folder, signatory: Signatory) -> None:
         """Open the folder. Raises Unavailable or Corrupt."""
+        self.settings = settings = apply_kept(settings)
+        """With the values that the folder keeps now."""
         self._watch = watch = Instrumentation(create_tracing("embedded"))
-        counted = recorder(settings, now, secrets.token_bytes)
+        # Also if the usage log is off here, because a guest may ask for its own reads to be recorded.
+        counted = Recorder(
+            now, secrets.token_bytes, counts=settings.usage != "off", queries=settings.usage == "queries"
+        )
         with folder.translate_errors():
             self.core = core = LogLoop(
                 folder,
@@ -60,7 +68,7 @@ class Parts:
                 recorder=counted,
                 watch=watch,
                 encode=signatory.encode,
-                night=NightlySchedule(settings.retention_at, settings.retention_zone).last,
+                night=lambda at: NightlySchedule(self.settings.retention_at, self.settings.retention_zone).last(at),
             )
 
         @asynccontextmanager
@@ -72,13 +80,9 @@ class Parts:
                 await log.close()
 
         self.index = IndexThread(open_sources, make_lazy_index(folder, settings), projected=core.projected, watch=watch)
-        places = [vectors(folder.vectors), core.not_scrubbed]
-        held = RetentionPorts(core.propose, core.store, folder.usage(), tidy=partial(drop_forgotten, folder.vectors))
-        self._beside = [
-            HostedThread("mnemolog-retention", EmbeddedRetention(settings, held, now, watch.metrics, places))
-        ]
-        if counted is not None:
-            self._beside.append(HostedThread("mnemolog-usage", UsageFlusher(counted, DataFolder(settings).usage)))
+        self._folder = folder
+        self._retention = self._make_retention()
+        self._beside = [HostedThread("mnemolog-usage", UsageFlusher(counted, DataFolder(settings).usage))]
         checking = SelfCheck(folder.connection, core.store, folder.path / "last-whole", now)
         self._beside.append(HostedThread("mnemolog-self-check", checking))
         self._asked = WaitingEmbedder(self.index.loading, settings.search_wait)
@@ -97,7 +101,8 @@ class Parts:
             learner = build_learner(settings, core.propose, core.store, 1, open_search())
             extraction = ExtractionLoop(settings, core.propose, core.store, learner)
             self._beside.append(HostedThread("mnemolog-extraction", extraction))
-        self._folder, self._signatory, self._checking = folder, signatory, checking
+        self._signatory = signatory
+        self._checking = checking
         self._backend = Backend(
             settings=settings,
             deployment=DataFolder(settings),
@@ -109,9 +114,37 @@ class Parts:
             recorder=counted,
         )
         self.services = build_services(self._backend)
-        self._all: tuple[LogLoop | HostedThread, ...] = (core, *self._beside)
         self._stack = ExitStack()
         self._people = PeopleUpkeep(core.propose, core.store)
+
+    @property
+    def _all(self) -> tuple[LogLoop | HostedThread, ...]:
+        return (self.core, self._retention, *self._beside)
+
+    def _make_retention(self) -> HostedThread:
+        folder, core = self._folder, self.core
+        places = [vectors(folder.vectors), core.not_scrubbed]
+        ports = RetentionPorts(core.propose, core.store, folder.usage(), tidy=partial(drop_forgotten, folder.vectors))
+        loop = EmbeddedRetention(self.settings, ports, now, self._watch.metrics, places)
+        return HostedThread("mnemolog-retention", loop)
+
+    def apply_kept_settings(self) -> None:
+        """Go on under the settings that the folder keeps now. Raises Corrupt, Unavailable."""
+        settings = apply_kept(self.settings)
+        if settings == self.settings:
+            return
+        self.settings = settings
+        self.core.change_policy(settings.rules(), settings.command_days)
+        former, self._retention = self._retention, self._make_retention()
+        former.stop()
+        self._retention.on_failure = former.on_failure
+        self._retention.start()
+
+    def build_learner(self, settings: Settings) -> Learner:
+        """Return a learner with the language model of these settings, for the event loop that calls `services`."""
+        from mnemolog.runtime.extraction.loop import build_learner
+
+        return build_learner(settings, self._backend.propose, self.core.store, 1, self._backend.search)
 
     def on_failure(self, end: Callable[[], None]) -> None:
         """Set what to call if a part fails: the others cannot continue without it."""
@@ -146,12 +179,13 @@ class Parts:
             last_work = stack.enter_context(ExitStack())
             for stop in (self.index.stop, self._asked.stop, *(thread.stop for thread in self._beside)):
                 stack.callback(stop)
+            stack.callback(lambda: self._retention.stop())  # noqa: PLW0108 -- new settings replace the thread
             self.core.start()
             with report_failure(self._folder):  # before any call, so that none sees or changes what is to be erased
                 run_blocking(self._people.resume_erasures())
             last_work.callback(self.finish_erasures, indexing=False)
             self.index.start()
-            for thread in self._beside:
+            for thread in (self._retention, *self._beside):
                 thread.start()
             self._stack = stack.pop_all()
         return self

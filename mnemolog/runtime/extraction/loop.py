@@ -7,6 +7,7 @@ import logging
 import secrets
 from collections.abc import Awaitable, Callable, Iterable
 
+from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import Mode, Search
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.errors import MnemologError
@@ -73,14 +74,25 @@ class ExtractionLoop:
 
     async def _work(self) -> None:
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._repeat(self._sessions.extract_due, _PAUSE))
+            group.create_task(_repeat(self._sessions.extract_due, self._share, _PAUSE))
             if self._idle:
-                group.create_task(self._repeat(self._conversations.learn_due, min(_PAUSE, self._idle)))
+                group.create_task(_repeat(self._conversations.learn_due, self._share, min(_PAUSE, self._idle)))
 
-    async def _repeat(self, job: Callable[[Iterable[int]], Awaitable[object]], pause: float) -> None:
-        while True:
-            try:
-                await job(self._share())
-            except (MnemologError, OSError) as error:
-                _log.warning("extraction waits: %s", error)
-            await asyncio.sleep(pause)
+
+async def learn_idle_conversations(
+    settings: Settings, store: Store, learner: Learner, mine: Callable[[MessageRow], bool]
+) -> None:
+    """Learn for one program on a folder, from the messages that are its own, until this is cancelled."""
+    conversations = IdleLearning(learner, Provenance(store, 1), now, settings.learn_after, mine)
+    await _repeat(conversations.learn_due, lambda: [0], min(_PAUSE, settings.learn_after))
+
+
+async def _repeat(
+    job: Callable[[Iterable[int]], Awaitable[object]], share: Callable[[], Iterable[int]], pause: float
+) -> None:
+    while True:
+        try:
+            await job(share())
+        except (MnemologError, OSError) as error:
+            _log.warning("extraction waits: %s", error)
+        await asyncio.sleep(pause)

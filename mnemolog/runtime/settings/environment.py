@@ -1,16 +1,17 @@
-"""Environment variables for clients: the server's address, a token, and the model for a folder."""
+"""What a client reads from its environment: a server's address and token, or the settings for a folder."""
 
 from __future__ import annotations
 
+import logging
 import os
-from dataclasses import replace
-from pathlib import Path
+from collections.abc import Mapping
+from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from mnemolog.runtime.settings.settings import Settings
+    from mnemolog.runtime.settings.loading import NamedSettings
 
-_OF_MODELS = ("model", "models", "embedder", "embed_url", "embed_key")
+_log = logging.getLogger(__name__)
 
 
 class ServerAddress(NamedTuple):
@@ -25,22 +26,43 @@ def read_server_variables() -> ServerAddress:
     return ServerAddress(os.environ.get("MNEMOLOG_URL") or None, os.environ.get("MNEMOLOG_TOKEN") or None)
 
 
-def read_program_settings(data: Path, model: str | None = None) -> Settings:
-    """Return the settings for a folder that a program opens itself.
+def read_program_settings(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings that a program names for a folder, by its arguments or else by variables.
 
-    Of the environment variables, only those for the embedding model and for learning are used. The others are for
-    servers.
+    A variable that has no effect is reported in the log, because it may be meant for a server with the same
+    environment. Raises BadConfiguration for such an argument, and for a value that cannot be used.
     """
-    from mnemolog.runtime.settings.settings import PREFIX, Settings
+    from mnemolog.runtime.settings.loading import NamedSettings, check_settings, read_arguments
+    from mnemolog.runtime.settings.settings import OF_EMBEDDING, OF_FOLDER, OF_PROGRAM
 
-    named: dict[str, Any] = {
-        name: os.environ[PREFIX + name.upper()] for name in _OF_MODELS if os.environ.get(PREFIX + name.upper())
-    }
-    if model:
-        named["model"] = model
-    settings = Settings()
-    if os.environ.get(f"{PREFIX}EXTRACT_URL") and os.environ.get(f"{PREFIX}EXTRACT_MODEL"):
-        from mnemolog.runtime.settings.loading import load
+    usable = OF_EMBEDDING | OF_FOLDER | OF_PROGRAM
+    if isinstance(arguments, NamedSettings):  # a command has read all sources already
+        return {name: value for name, value in arguments.items() if name in usable}
+    given = read_arguments(arguments, usable)
+    variables = _read_variables(usable)
+    for prefix in ("extract", "embed"):
+        url = f"{prefix}_url"
+        if url in given and variables.get(url, given[url]) != given[url]:
+            variables.pop(f"{prefix}_key", None)  # the key belongs to another endpoint
+    named = variables | given
+    if not (named.get("extract_url") and named.get("extract_model")):
+        for name in [name for name in variables if name.startswith(("extract_", "learn_")) and name not in given]:
+            _warn_once(f"{variables.sources[name]} has no effect: learning needs a URL and a model's name")
+            del named[name]
+    # A model that cannot be loaded only prevents searches, and is reported by them.
+    check_settings({name: value for name, value in named.items() if name not in OF_EMBEDDING})
+    return named
 
-        settings = load({}, only=("extract_", "learn_"))
-    return replace(settings, data=data.expanduser().resolve(), no_auth=True, tenant_rate=0, usage="off", **named)
+
+def _read_variables(usable: frozenset[str]) -> NamedSettings:
+    from mnemolog.runtime.settings.loading import read_variables
+
+    variables, remarks = read_variables(usable)
+    for remark in remarks:
+        _warn_once(remark)
+    return variables
+
+
+@cache
+def _warn_once(message: str) -> None:
+    _log.warning("%s", message)

@@ -11,16 +11,14 @@ import os
 import re
 import tomllib
 import unicodedata
-from collections.abc import Mapping
-from dataclasses import fields
+from collections.abc import Collection, Mapping
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
 from mnemolog.domain.text_files import text_of
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.runtime.settings.checks import complaints
-from mnemolog.runtime.settings.settings import PREFIX, SECRETS, BadConfiguration, Settings, without_passwords
+from mnemolog.runtime.settings.settings import MEANINGS, PREFIX, SECRETS, BadConfiguration, Settings, without_passwords
 
 _OTHERS = re.compile(r"MNEMOLOG_(URL|TOKEN|MCP_.*|TEST_.*)")
 """Variables that are no settings: for clients, for the MCP server, and for tests."""
@@ -28,36 +26,96 @@ _FILE = "_file"
 _BOOLEANS = {"true": True, "1": True, "false": False, "0": False}
 
 
-def load(options: Mapping[str, Any], file: Path | None = None, *, only: tuple[str, ...] = ("",)) -> Settings:
-    """Return the settings. Raises BadConfiguration, with a line for each mistake.
+class NamedSettings(dict[str, Any]):
+    """The values of the settings that some source names, and in `sources` how each was named."""
 
-    Of the environment, `only` the settings whose names begin so are read.
-    """
-    environment = [(source, name, raw) for source, name, raw in _from_environment() if name.startswith(only)]
-    known = {f.name: f.default for f in fields(Settings)}
-    values: dict[str, Any] = {}
-    said: list[str] = []
-    for given in (_from_file(file), environment, _from_options(options)):
+    def __init__(self) -> None:
+        super().__init__()
+        self.sources: dict[str, str] = {}
+
+
+def load(options: Mapping[str, Any], file: Path | None = None) -> Settings:
+    """Return the settings. Raises BadConfiguration, with a line for each mistake."""
+    return check_settings(read_named(options, file))
+
+
+def read_named(options: Mapping[str, Any], file: Path | None = None) -> NamedSettings:
+    """Return what a command's file, variables and options name. Raises BadConfiguration."""
+    return _merge(_from_file(file), _from_environment(), _from_options(options))
+
+
+def read_arguments(arguments: Mapping[str, Any], usable: Collection[str]) -> NamedSettings:
+    """Return what a program names in its code. Raises BadConfiguration, also for a setting that is not `usable`."""
+    named = _merge([(name, _normalize_name(name), value) for name, value in arguments.items() if value is not None])
+    _refuse([_explain_unusable(source) for name, source in named.sources.items() if name not in usable])
+    return named
+
+
+def read_variables(usable: Collection[str]) -> tuple[NamedSettings, list[str]]:
+    """Return the `usable` settings in the environment, and a remark on each other variable. Raises BadConfiguration."""
+    used, remarks = [], []
+    for source, name, raw in _from_environment():
+        setting = _strip_file_suffix(name)
+        if not raw or setting == "data":  # a program names its folder itself
+            continue
+        if setting in usable:
+            used.append((source, name, raw))
+        else:
+            remarks.append(_explain_unusable(source) if setting in MEANINGS else _explain_unknown(source, name))
+    return _merge(used), remarks
+
+
+def check_settings(named: Mapping[str, Any]) -> Settings:
+    """Return the settings with these values. Raises BadConfiguration if they are invalid or contradictory."""
+    settings = Settings(**named)
+    if named:
+        from mnemolog.runtime.settings.checks import complaints
+
+        _refuse(list(complaints(settings)))
+    return settings
+
+
+def _merge(*layers: list[tuple[str, str, Any]]) -> NamedSettings:
+    """Convert the values in layers of source, name and raw value. A later layer overrides an earlier one."""
+    defaults, named = Settings(), NamedSettings()
+    mistakes: list[str] = []
+    for layer in layers:
         sources: dict[str, str] = {}
-        for source, name, raw in given:
-            setting = name.removesuffix(_FILE) if name.removesuffix(_FILE) in SECRETS else name
-            if setting not in known:
-                near = get_close_matches(name, known, 1)
-                meant = f"did you mean {near[0]}?" if near else "`mnemolog config show` lists them"
-                said.append(f"{source} is not a setting of mnemolog; {meant}")
+        for source, name, raw in layer:
+            setting = _strip_file_suffix(name)
+            if setting not in MEANINGS:
+                mistakes.append(_explain_unknown(source, name))
             elif setting in sources:
-                said.append(f"{sources[setting]} and {source} contradict each other: give one of them")
+                mistakes.append(f"{sources[setting]} and {source} contradict each other: give one of them")
             else:
                 sources[setting] = source
                 try:
-                    held = _read_secret(source, raw) if setting != name else raw
-                    values[setting] = _read(source, held, known[setting], secret=setting in SECRETS)
+                    value = _read_secret(source, raw) if setting != name else raw
+                    named[setting] = _read(source, value, getattr(defaults, setting), secret=setting in SECRETS)
                 except BadConfiguration as error:
-                    said.append(str(error))
-    settings = Settings(**values)
-    if said := said or list(complaints(settings)):
-        raise BadConfiguration(without_passwords("\n".join(said)))
-    return settings
+                    mistakes.append(str(error))
+        named.sources |= sources
+    _refuse(mistakes)
+    return named
+
+
+def _refuse(mistakes: list[str]) -> None:
+    if mistakes:
+        raise BadConfiguration(without_passwords("\n".join(mistakes)))
+
+
+def _strip_file_suffix(name: str) -> str:
+    return name.removesuffix(_FILE) if name.removesuffix(_FILE) in SECRETS else name
+
+
+def _explain_unknown(source: str, name: str) -> str:
+    near = get_close_matches(name, MEANINGS, 1)
+    advice = f"did you mean {near[0]}?" if near else "`mnemolog config show` lists them"
+    return f"{source} is not a setting of mnemolog; {advice}"
+
+
+def _explain_unusable(source: str) -> str:
+    return f"{source} has no effect on a program that opens a folder; it is for servers and commands"
 
 
 def _from_file(file: Path | None) -> list[tuple[str, str, Any]]:

@@ -28,6 +28,17 @@ SECRETS = frozenset(
     }
 )
 """Settings that are never shown. Each may also be read from a file, with `…_file`."""
+OF_FOLDER = frozenset({"never", "command_days", "grace_days", "retention_at", "retention_zone", "retention_rate"})
+"""Settings that a data folder keeps: they hold for whoever opens it."""
+OF_PROGRAM = frozenset(
+    {
+        *("extract_url", "extract_key", "extract_model", "extract_wait", "extract_piece"),
+        *("learn_after", "learn_replaces", "learn_tokens", "usage"),
+    }
+)
+"""Settings that apply to the calls of the program that names them, whoever holds the folder."""
+OF_EMBEDDING = frozenset({"model", "models", "embedder", "embed_url", "embed_key"})
+"""Settings of the embedding model, which all programs on a folder share."""
 
 
 _PASSWORD = re.compile(r"(?P<user>(?<=://)[^/@,\s:]*:)[^/,\s]*(?=@)|(?P<query>[?&]password=)[^&,\s]*")
@@ -218,6 +229,10 @@ class Settings:
     def shared_token_key(self) -> bytes | None:
         """Return the key that all gateways share; None if none is set."""
         return bytes.fromhex(self.token_key) if self.token_key else None
+
+    def get_embed_url(self) -> str:
+        """Return where texts are sent to be embedded; empty if the model runs in the process."""
+        return self.embed_url if self.model.startswith("api:") else ""
 
     def rules(self) -> Rules:
         """Return the settings that decisions depend on."""

@@ -6,6 +6,8 @@ and repeats its call with the same idempotency key.
 
     lease       what a client opens; finds the holder, or becomes it
     holder      runs the service and answers calls
+    programs    what the holder does differently for each caller
+    idle        a program's standing request for idle learning
     helper      a holder in a child process, for programs that cannot be one
     protocol    the channel's messages; `listener` and `guest` are its two ends
 """

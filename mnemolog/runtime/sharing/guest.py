@@ -36,14 +36,15 @@ _POLL = 0.05
 class Guest:
     """Calls whoever holds a folder. Thread-safe; keeps one connection for each simultaneous call."""
 
-    def __init__(self, folder: Path, model: str | None, *, exclusive: bool = False) -> None:
+    def __init__(self, folder: Path, model: str | None, *, exclusive: bool = False, embed_url: str = "") -> None:
         """A guest that does not search needs no `model`."""
-        self.policy: dict[str, Any] = {}
-        """That of the latest holder."""
         self.lock = FileLock(folder / "sequencing.lock")
         """The holder's lock, to look at."""
         self._folder, self._model, self._exclusive = folder, model, exclusive
+        self._embed_url = embed_url
         self._idle: deque[Connection] = deque()
+        self._busy: set[Connection] = set()
+        self._aborted = False
 
     def call(self, call: Call, silence: float = LONGEST_SILENCE) -> Reply:
         """Return the holder's reply. Raises HolderGone, or FolderInUse if the holder cannot serve this guest."""
@@ -51,16 +52,37 @@ class Guest:
             connection = self._take_idle() or self._connect(silence)
             with _close_on_error(connection):
                 connection.socket.settimeout(silence)
-                connection.send({"operation": call.operation, "tenant": call.tenant, "key": call.key}, call.arguments)
-                header, body = connection.receive()
+                reply = self._exchange(connection, call)
         except OSError as error:
             self.disconnect()
             if isinstance(error, TimeoutError) and self.lock.is_locked():
-                reason = f"has not answered for {silence:g} s: if it is suspended or in a debugger, continue or end it"
+                reason = (
+                    f"has not answered for {silence:g} s: if it is suspended or in a debugger, continue or end it;"
+                    " a write that it had begun may still be stored, but is not doubled if this memory repeats it next"
+                )
                 raise self._explain(reason) from None
             raise HolderGone from error
         self._idle.append(connection)
-        return Reply(header["status"], body, header["retry_after"])
+        return reply
+
+    def _exchange(self, connection: Connection, call: Call) -> Reply:
+        self._busy.add(connection)
+        try:
+            if self._aborted:
+                raise ConnectionAbortedError
+            header = call._asdict()
+            connection.send(header, header.pop("arguments"))
+            header, body = connection.receive()
+        finally:
+            self._busy.discard(connection)
+        return Reply(**header, body=body)
+
+    def abort(self) -> None:
+        """Make all present and future calls raise HolderGone, from any thread."""
+        self._aborted = True
+        for connection in self._busy.copy():
+            with suppress(OSError):
+                connection.socket.shutdown(socket.SHUT_RDWR)
 
     def disconnect(self) -> None:
         """Close the connections that no call uses."""
@@ -119,8 +141,9 @@ class Guest:
             reason = "shares it, so this memory cannot be alone (exclusive=True): close the other one"
         elif self._model is not None and not _is_same_model(greeting.model, self._model):
             reason = f"uses the embedding model {greeting.model}, not {self._model}: give both the same MNEMOLOG_MODEL"
+        elif self._embed_url and greeting.embed_url.rstrip("/") != self._embed_url.rstrip("/"):
+            reason = "sends texts to another endpoint to embed them: give both the same MNEMOLOG_EMBED_URL"
         else:
-            self.policy = greeting.policy
             return
         raise self._explain(reason)
 

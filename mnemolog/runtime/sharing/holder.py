@@ -3,41 +3,49 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
+from concurrent.futures import Future, InvalidStateError
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from http import HTTPStatus
-from typing import Self
+from typing import Any, Self
 
-from mnemolog.domain.aggregates.access import RIGHTS
+from mnemolog.domain.values.errors import MnemologError
 from mnemolog.files import FileLock
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder, SequencingLock, check_clock
 from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.embedded.scrubbing import is_quick
 from mnemolog.runtime.embedded.tenants import choose_tenant
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.settings.settings import OF_EMBEDDING, Settings
 from mnemolog.runtime.sharing.guest import Guest
 from mnemolog.runtime.sharing.listener import Listener
+from mnemolog.runtime.sharing.programs import Program
 from mnemolog.runtime.sharing.protocol import (
+    DESCRIBE_MODEL,
     FINISH_ERASURES,
     HAND_OVER,
     HANDOVER_LOCK,
-    RESOLVE_TENANT,
+    LEARN_WHEN_IDLE,
+    OPEN,
+    PROGRAM_ACTOR,
     Call,
     Greeting,
     HolderGone,
     Reply,
     get_version,
 )
-from mnemolog.service.context import Context, Principal
 from mnemolog.service.rpc import answer_call
+from mnemolog.service.services import find_signature
 
 _log = logging.getLogger(__name__)
-_POLICY = ("never", "command_days", "grace_days", "retention_at", "retention_zone", "retention_rate")
 _HANDOVER_SECONDS = 60.0
+_UPKEEP_SECONDS = 5.0
+_TOO_LARGE = "it is in use and too large to be rewritten now; that is done at night, or when it is closed"
 
 
 class Dispatcher:
@@ -53,16 +61,22 @@ class Dispatcher:
         reserved_for: int | None = None,
     ) -> None:
         """`hand_over` makes way for a server; a server itself has none."""
-        policy = {name: getattr(settings, name) for name in _POLICY}
-        self._greeting = Greeting(get_version(), settings.model, reserved_for, policy)
-        self._folder, self._parts, self._hand_over = folder, parts, hand_over
+        self._greeting = Greeting(get_version(), settings.model, reserved_for, settings.get_embed_url())
+        self._settings = settings
+        self._folder = folder
+        self._parts = parts
+        self._hand_over = hand_over
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._endless: set[asyncio.Task[Any]] = set()
+        """The tasks that only end by being cancelled."""
+        self._programs: dict[str, Program] = {}
         self._stack = ExitStack()
 
     async def __aenter__(self) -> Self:
         self._loop = asyncio.get_running_loop()
+        self._endless.add(asyncio.create_task(self._keep_up()))
         try:
             listener = Listener(self._folder.path, self._greeting, self.submit)
             # Somebody may be in the middle of deleting a removed folder, or have made a new one at its path.
@@ -77,12 +91,15 @@ class Dispatcher:
             self._loop = None
         with self._stack:
             await asyncio.sleep(0)  # lets the last submitted ones become tasks
-            await asyncio.gather(*self._tasks)
+            for task in self._endless:
+                task.cancel()
+            await asyncio.gather(*self._tasks, *self._endless, return_exceptions=True)
 
     def submit(self, call: Call) -> Future[Reply]:
-        """Begin a call, which cannot be cancelled. This, or the future, may raise HolderGone."""
+        """Begin a call. Only idle learning can be cancelled. This, or the future, may raise HolderGone."""
         pending: Future[Reply] = Future()
-        pending.set_running_or_notify_cancel()
+        if call.operation != LEARN_WHEN_IDLE:
+            pending.set_running_or_notify_cancel()
         removed = self._folder.is_removed()
         with self._lock:
             if self._loop is None or removed:
@@ -91,32 +108,76 @@ class Dispatcher:
         return pending
 
     def _begin(self, call: Call, pending: Future[Reply]) -> None:
-        task = asyncio.create_task(self._complete(call, pending))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task = asyncio.create_task(self._answer_call(call))
+        tasks = self._endless if call.operation == LEARN_WHEN_IDLE else self._tasks
+        tasks.add(task)
+        task.add_done_callback(tasks.discard)
+        task.add_done_callback(partial(_pass_reply, pending))
+        if tasks is self._endless:
+            pending.add_done_callback(lambda _: _cancel_from_any_thread(task))
 
-    async def _complete(self, call: Call, pending: Future[Reply]) -> None:
-        try:
-            pending.set_result(await self._answer_call(call))
-        except Exception as error:  # noqa: BLE001 -- of the holder's own operations; the caller raises it
-            pending.set_result(Reply(HTTPStatus.INTERNAL_SERVER_ERROR, str(error).encode()))
-        finally:
-            if not pending.done():
-                pending.set_exception(HolderGone())
+    async def _keep_up(self) -> None:
+        """Notice settings that were kept without a call, and forget programs that have ended."""
+        while True:
+            await asyncio.sleep(_UPKEEP_SECONDS)
+            with suppress(MnemologError):  # the present values go on holding, and the next opening reports it
+                self._parts.apply_kept_settings()
+            self._programs = {named: program for named, program in self._programs.items() if not program.is_unused()}
+
+    def _find_program(self, call: Call) -> Program:
+        if call.program not in self._programs:
+            default_usage = "off" if self._hand_over else None
+            self._programs[call.program] = Program(self._parts, call.program, default_usage)
+        program = self._programs[call.program]
+        program.used_at = time.monotonic()
+        return program
 
     async def _answer_call(self, call: Call) -> Reply:
-        if call.operation == RESOLVE_TENANT:
+        if call.operation == OPEN:
+            self._parts.apply_kept_settings()
             return Reply(HTTPStatus.OK, (call.tenant or choose_tenant(self._folder)).encode())
         if call.operation == FINISH_ERASURES:
-            await asyncio.to_thread(self._parts.purge_erased)
-            return Reply(HTTPStatus.OK)
+            return await self._finish_erasures(call)
         if call.operation == HAND_OVER:
-            if self._hand_over is None:
-                return Reply(HTTPStatus.CONFLICT)
-            self._hand_over()
-            return Reply(HTTPStatus.OK)
-        ctx = Context(Principal(call.tenant, "anonymous", rights=RIGHTS), call.key)
-        return Reply(*await answer_call(self._parts.services, ctx, call.operation, call.arguments))
+            return self._make_way()
+        if call.operation == DESCRIBE_MODEL:
+            embedding = {name: getattr(self._settings, name) for name in OF_EMBEDDING}
+            return Reply(HTTPStatus.OK, json.dumps(embedding).encode())
+        program = self._find_program(call)
+        if call.operation == LEARN_WHEN_IDLE:
+            await program.learn_when_idle()
+        reply = await answer_call(program.services, program.make_context(call), call.operation, call.arguments)
+        refused = HTTPStatus.BAD_REQUEST <= reply.status < HTTPStatus.INTERNAL_SERVER_ERROR
+        return Reply(*reply, erased=not refused and find_signature(call.operation).erases)
+
+    async def _finish_erasures(self, call: Call) -> Reply:
+        """Scrub the files. That pauses all writes, which no caller may ask of a server for long, nor a command."""
+        spared = self._hand_over is None or call.actor != PROGRAM_ACTOR
+        if spared and not is_quick(self._folder):
+            return Reply(HTTPStatus.CONFLICT, _TOO_LARGE.encode())
+        await asyncio.to_thread(self._parts.purge_erased)
+        return Reply(HTTPStatus.OK)
+
+    def _make_way(self) -> Reply:
+        if self._hand_over is None:
+            return Reply(HTTPStatus.CONFLICT)
+        self._hand_over()
+        return Reply(HTTPStatus.OK)
+
+
+def _pass_reply(pending: Future[Reply], task: asyncio.Task[Reply]) -> None:
+    with suppress(InvalidStateError):  # the caller has cancelled it
+        if task.cancelled():
+            pending.set_exception(HolderGone())
+        elif error := task.exception():  # of the holder's own operations; the caller raises it
+            pending.set_result(Reply(HTTPStatus.INTERNAL_SERVER_ERROR, str(error).encode()))
+        else:
+            pending.set_result(task.result())
+
+
+def _cancel_from_any_thread(task: asyncio.Task[Reply]) -> None:
+    with suppress(RuntimeError):  # its loop has ended
+        task.get_loop().call_soon_threadsafe(task.cancel)
 
 
 class HolderThread(threading.Thread):

@@ -1,6 +1,6 @@
 """Open a data folder within a program: as its holder if it has none, else as a guest.
 
-1. Leases of one process with the same settings share their way to the folder. The last one to be released closes it.
+1. Leases of one process with the same embedding model share their way to the folder. The last one closes it.
 2. A holder is looked for when a call needs one, so an idle guest costs nothing.
 3. Three kinds of process cannot run the service, and start a helper instead: one whose threads are greenlets, one that
    is ending, and a fork of a holder, which has copies of SQLite's and the model's state without their threads.
@@ -12,31 +12,37 @@ import _thread
 import asyncio
 import atexit
 import inspect
+import json
 import logging
 import os
+import shutil
+import tempfile
 import threading
 import time
 import weakref
+from collections.abc import Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
+from functools import partial
 from http import HTTPStatus
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 from mnemolog.domain.values.errors import MemoryClosed, MnemologError, Unavailable
 from mnemolog.files import FileLock, call_after_fork, detach_descriptors
 from mnemolog.runtime.process.threads import finish_loading
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.settings.kept import keep_settings
+from mnemolog.runtime.settings.settings import OF_EMBEDDING, OF_PROGRAM, Settings
 from mnemolog.runtime.sharing.guest import LEAST_PATIENCE, LONGEST_SILENCE, Guest
 from mnemolog.runtime.sharing.helper import HelperProcess
-from mnemolog.runtime.sharing.protocol import FINISH_ERASURES, HANDOVER_LOCK, RESOLVE_TENANT, Call, HolderGone, Reply
+from mnemolog.runtime.sharing.idle import IdleLearningRequest
+from mnemolog.runtime.sharing.protocol import FINISH_ERASURES, HANDOVER_LOCK, OPEN, Call, HolderGone, Reply
 
 if TYPE_CHECKING:
     from mnemolog.runtime.sharing.holder import HolderThread
 
 _log = logging.getLogger(__name__)
-_ERASING = ("erase", "delete")
-"""The verbs of operations that leave something to remove from the files."""
 _AT_ONCE = 16
 _FINALIZER_WAIT = 3.0
 _CLOSED = "this memory has been closed; open it again"
@@ -45,35 +51,52 @@ _CLOSED = "this memory has been closed; open it again"
 class FolderLease:
     """One client's access to a folder, as one tenant. Thread-safe, and usable after a fork."""
 
-    def __init__(self, settings: Settings, tenant: str | None, patience: float, *, exclusive: bool) -> None:
-        """Open the folder, and create it if necessary. Raises FolderInUse, Unavailable, Corrupt, ImportError."""
+    def __init__(
+        self, path: Path | None, named: Mapping[str, Any], tenant: str | None, patience: float, *, exclusive: bool
+    ) -> None:
+        """Open the folder with the `named` settings, and create it if necessary.
+
+        Without a `path`, the folder is a temporary one, which ends with this lease.
+        Raises FolderInUse, Unavailable, Corrupt, ImportError.
+        """
+        self._temporary: tuple[int, Path] | None = None
+        """The process that has made a temporary folder, and the folder."""
+        if path is None:
+            path = Path(tempfile.mkdtemp(prefix="mnemolog-")).resolve()
+            self._temporary = os.getpid(), path
+        embedding = {name: value for name, value in named.items() if name in OF_EMBEDDING}
+        settings = Settings(data=path, no_auth=True, tenant_rate=0, usage="off", **embedding)
+        own = {name: value for name, value in named.items() if name in OF_PROGRAM}
+        self._program = json.dumps(own, sort_keys=True) if own else ""
+        self._learns_when_idle = bool(own.get("learn_after"))
+        self._idle_learning: IdleLearningRequest | None = None
         self._patience = max(patience, LEAST_PATIENCE)
         self._erased = False
         with _process.lock:
             self._folder = _folders.setdefault((settings, exclusive), _SharedFolder(settings, exclusive=exclusive))
         try:
             self._folder.add(self)
-            reply = self._folder.call(Call(RESOLVE_TENANT, tenant or ""), self._patience, create=True)
+            keep_settings(path, named)  # first, or a holder could erase something under the former values
+            reply = self._folder.call(Call(OPEN, tenant or ""), self._patience, create=True)
             self._tenant = _require_success(reply).decode()
+            self._request_idle_learning()
         except BaseException:
             self.release()
             raise
 
     def call(self, operation: str, arguments: bytes, key: str | None) -> Reply:
         """Run a use case. Raises FolderInUse, MemoryClosed, and what opening raises."""
-        return self._folder.call(self._prepare(operation, arguments, key), self._patience)
+        return self._note_erasure(self._folder.call(self._prepare(operation, arguments, key), self._patience))
 
     async def acall(self, operation: str, arguments: bytes, key: str | None) -> Reply:
         """Do the same without blocking the event loop."""
-        call = self._prepare(operation, arguments, key)
-        with suppress(HolderGone):
-            if pending := self._folder.submit_here(call):
-                return await asyncio.wrap_future(pending)
-        try:
-            pending = self._folder.threads.submit(self._folder.call, call, self._patience)
-        except RuntimeError:  # the main thread has ended, and executors with it
-            return self._folder.call(call, self._patience)
-        return await asyncio.wrap_future(pending)
+        return self._note_erasure(await self._folder.acall(self._prepare(operation, arguments, key), self._patience))
+
+    def stop_idle_learning(self) -> None:
+        """End the learning from this program's idle conversations."""
+        self._learns_when_idle = False
+        if self._idle_learning is not None:
+            self._idle_learning.stop()
 
     def finish_erasures(self) -> None:
         """Wait until what this lease has erased is in no file, whoever holds the folder, or log why it is not."""
@@ -88,9 +111,16 @@ class FolderLease:
     def release(self) -> None:
         """End the access."""
         try:
+            self.stop_idle_learning()
             self.finish_erasures()
         finally:
             self._folder.remove(self)
+            self.delete_if_temporary()
+
+    def delete_if_temporary(self) -> None:
+        """Delete a temporary folder, unless this process is a fork of the one that has made it."""
+        if self._temporary is not None and self._temporary[0] == os.getpid():
+            shutil.rmtree(self._temporary[1], ignore_errors=True)
 
     def abandon(self) -> None:
         """Release the lease from a finalizer, which may interrupt a thread that has a lock which closing needs."""
@@ -110,9 +140,23 @@ class FolderLease:
     def _prepare(self, operation: str, arguments: bytes, key: str | None) -> Call:
         if self not in self._folder.leases:
             raise MemoryClosed(_CLOSED)
-        if operation.partition(".")[2].startswith(_ERASING):
+        self._request_idle_learning()
+        return Call(operation, self._tenant, key, arguments, program=self._program)
+
+    def _note_erasure(self, reply: Reply) -> Reply:
+        if reply.erased:
             self._erased = True
-        return Call(operation, self._tenant, key, arguments)
+        return reply
+
+    def _request_idle_learning(self) -> None:
+        """Start the request unless it runs. A forked process has lost its thread."""
+        if not self._learns_when_idle:
+            return
+        with _process.lock, suppress(RuntimeError):  # Python is ending
+            if self._idle_learning is None or not self._idle_learning.is_alive():
+                find_holder = partial(self._folder.call, Call(OPEN, self._tenant), self._patience)
+                self._idle_learning = IdleLearningRequest(self._folder.make_guest(), self._program, find_holder)
+                self._idle_learning.start()
 
 
 def _require_success(reply: Reply) -> bytes:
@@ -127,14 +171,19 @@ class _SharedFolder:
     def __init__(self, settings: Settings, *, exclusive: bool) -> None:
         self.leases: set[FolderLease] = set()
         self._settings, self._exclusive = settings, exclusive
-        self._guest = Guest(settings.data, settings.model, exclusive=exclusive)
+        self._guest = self.make_guest()
         self._reset()
 
     def _reset(self) -> None:
-        self.threads = ThreadPoolExecutor(_AT_ONCE, "mnemolog-client")
+        self._threads = ThreadPoolExecutor(_AT_ONCE, "mnemolog-client")
         self._lock = threading.RLock()
         self._holder: HolderThread | None = None
         self._helper: HelperProcess | None = None
+
+    def make_guest(self) -> Guest:
+        """Return a guest with connections of its own."""
+        settings = self._settings
+        return Guest(settings.data, settings.model, exclusive=self._exclusive, embed_url=settings.get_embed_url())
 
     def exists(self) -> bool:
         """Return whether there is a log at the folder's path."""
@@ -192,6 +241,17 @@ class _SharedFolder:
                 message = f"this program cannot take the folder over ({error}); restart it if mnemolog was upgraded"
                 raise MemoryClosed(message) from error
 
+    async def acall(self, call: Call, patience: float) -> Reply:
+        """Do the same without blocking the event loop."""
+        with suppress(HolderGone):
+            if pending := self.submit_here(call):
+                return await asyncio.wrap_future(pending)
+        try:
+            pending = self._threads.submit(self.call, call, patience)
+        except RuntimeError:  # the main thread has ended, and executors with it
+            return self.call(call, patience)
+        return await asyncio.wrap_future(pending)
+
     def _take_over(self, *, create: bool) -> None:
         """Become the holder, unless there is one, or a server is about to be it."""
         path = self._settings.data
@@ -206,13 +266,12 @@ class _SharedFolder:
         if FileLock(path / HANDOVER_LOCK).is_locked() or self._guest.lock.is_locked():
             return
         self.let_go()
-        settings = replace(self._settings, **self._guest.policy)
         reserved_for = os.getpid() if self._exclusive else None
         if _process.needs_helper or not inspect.isbuiltin(_thread.start_new_thread):  # gevent has replaced it
             self._helper = HelperProcess()
-            self._helper.open(settings, reserved_for)
+            self._helper.open(self._settings, reserved_for)
         else:
-            self._hold_here(settings, reserved_for)
+            self._hold_here(self._settings, reserved_for)
 
     def _hold_here(self, settings: Settings, reserved_for: int | None) -> None:
         from mnemolog.runtime.data_folder import Folder, SequencingLock
@@ -268,9 +327,17 @@ def _let_go_of_all() -> None:
         folders = list(_folders.values())
     for folder in folders:
         for lease in folder.leases.copy():
+            lease.stop_idle_learning()
             lease.finish_erasures()
         folder.let_go()
     finish_loading()
+
+
+def _close_at_exit() -> None:
+    _let_go_of_all()
+    for folder in list(_folders.values()):
+        for lease in folder.leases.copy():
+            lease.delete_if_temporary()
 
 
 def _reset_after_fork() -> None:
@@ -281,7 +348,7 @@ def _reset_after_fork() -> None:
 
 
 call_after_fork(_reset_after_fork)
-atexit.register(_let_go_of_all)
+atexit.register(_close_at_exit)
 try:
     # The service needs executors, which Python shuts down by this same hook, before `atexit`. Later hooks run first.
     threading._register_atexit(_let_go_of_all)  # type: ignore[attr-defined]  # noqa: SLF001

@@ -99,13 +99,21 @@ class Listener:
                 self._greet(connection)
                 while True:
                     header, arguments = connection.receive()
-                    pending = self._submit(Call(header["operation"], header["tenant"], header["key"], arguments))
-                    while wait([pending], HEARTBEAT).not_done:
-                        connection.send({})
-                    reply = pending.result()
-                    connection.send({"status": reply.status, "retry_after": reply.retry_after}, reply.body)
+                    if connection.is_abandoned():  # the guest gave up while this process was suspended
+                        return
+                    self._answer(connection, Call(**header, arguments=arguments))
         finally:
             del self._connections[connection]
+
+    def _answer(self, connection: Connection, call: Call) -> None:
+        pending = self._submit(call)
+        try:
+            while wait([pending], HEARTBEAT).not_done:
+                connection.send({})
+        finally:
+            pending.cancel()  # only a call that is meant to end with its guest can be cancelled
+        header = pending.result()._asdict()
+        connection.send(header, header.pop("body"))
 
     def _greet(self, connection: Connection) -> None:
         try:

@@ -29,10 +29,18 @@ CHANNEL, ADDRESS, SOCKET = "channel", "address.json", "socket"
 LOOPBACK = "127.0.0.1"
 HANDOVER_LOCK = "handover.lock"
 """A starting server has it locked, so that no guest takes the folder first."""
-RESOLVE_TENANT, FINISH_ERASURES, HAND_OVER = "folder.resolve_tenant", "folder.finish_erasures", "folder.hand_over"
-"""Operations of the holder itself. All others are use cases."""
+
+# Operations of the holder itself. All others are use cases.
+OPEN = "folder.open"
+"""Apply the settings that the folder keeps, and return the caller's tenant."""
+FINISH_ERASURES = "folder.finish_erasures"
+HAND_OVER = "folder.hand_over"
+DESCRIBE_MODEL = "folder.describe_model"
+LEARN_WHEN_IDLE = "folder.learn_when_idle"
+
+PROGRAM_ACTOR = "anonymous"
 HEARTBEAT = 0.5
-_PROTOCOL = 1
+_PROTOCOL = 2
 _SIZES = struct.Struct("!IQ")
 _PROOF_BYTES = 32
 _LONGEST_PATH = 100
@@ -44,32 +52,38 @@ class HolderGone(Exception):
 
 
 class Call(NamedTuple):
-    """An operation with its arguments as JSON. `key` is its idempotency key."""
+    """An operation with its arguments as JSON. `key` is its idempotency key.
+
+    Facts and usage records name the `actor`. `program` has the caller's own settings as JSON, if there are any.
+    """
 
     operation: str
     tenant: str = ""
     key: str | None = None
     arguments: bytes = b""
+    actor: str = PROGRAM_ACTOR
+    program: str = ""
 
 
 class Reply(NamedTuple):
-    """What a server would respond over HTTP."""
+    """What a server would respond over HTTP, and whether the call may have erased something."""
 
     status: int
     body: bytes = b""
     retry_after: float | None = None
+    erased: bool = False
 
 
 class Greeting(NamedTuple):
     """What a holder tells each guest. `reserved_for` is the process that asked to be alone.
 
-    A guest that takes over keeps to `policy`, the settings that decide what is erased when.
+    `embed_url` is where the holder sends texts to be embedded, if its `model` runs elsewhere.
     """
 
     version: str
     model: str
     reserved_for: int | None
-    policy: dict[str, Any]
+    embed_url: str = ""
 
 
 class Connection:
@@ -100,6 +114,16 @@ class Connection:
             frame = self._read(header_size + body_size)
             if header := json.loads(frame[:header_size]):
                 return header, frame[header_size:]
+
+    def is_abandoned(self) -> bool:
+        """Return whether the other end has closed a blocking connection."""
+        self.socket.settimeout(0)
+        try:
+            return not self.socket.recv(1, socket.MSG_PEEK)
+        except BlockingIOError:
+            return False
+        finally:
+            self.socket.settimeout(None)
 
     def close(self) -> None:
         """Close the connection."""

@@ -243,7 +243,7 @@ def test_a_port_serves_only_those_who_can_read_the_secret(tmp_path, monkeypatch)
         pending.set_result(Reply(200, call.arguments))
         return pending
 
-    with closing(Listener(tmp_path, Greeting(protocol.get_version(), "hashing", None, {}), echo)):
+    with closing(Listener(tmp_path, Greeting(protocol.get_version(), "hashing", None), echo)):
         assert sys.platform == "win32" or not (tmp_path / "channel").stat().st_mode & 0o077
         port = json.loads((tmp_path / "channel/address.json").read_bytes())["port"]
         with closing(Connection(socket.create_connection(("127.0.0.1", port)))) as stranger:

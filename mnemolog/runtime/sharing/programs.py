@@ -1,0 +1,77 @@
+"""What a holder does differently for each program: its language model, its idle learning, the record of its reads.
+
+A program sends these settings with each call, so they work with any holder, and are never stored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import time
+from dataclasses import replace
+from functools import cached_property
+from urllib.parse import urlsplit
+
+from mnemolog.domain.aggregates.access import RIGHTS
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.sharing.protocol import Call
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.learner import Learner
+from mnemolog.service.services import Services
+
+_UNUSED_SECONDS = 600.0
+"""After this time without a call, a program's settings and key are dropped."""
+
+
+class Program:
+    """All callers with the same settings. They share one learner, so that none pays for what another is learning."""
+
+    def __init__(self, parts: Parts, named: str, default_usage: str | None) -> None:
+        """`named` has the program's settings as JSON. Without a `default_usage`, that of the server applies."""
+        values = json.loads(named or "{}")
+        self.used_at = time.monotonic()
+        self._parts = parts
+        self._usage = values.get("usage", default_usage)
+        self._settings = replace(Settings(), **values)
+        self._idle_turn = asyncio.Lock()
+
+    @cached_property
+    def services(self) -> Services:
+        """The use cases, with this program's language model."""
+        services = self._parts.services
+        return services.with_learner(self._learner) if self._settings.extract_url else services
+
+    def make_context(self, call: Call) -> Context:
+        """Return the context of one of the program's calls."""
+        ctx = Context(Principal(call.tenant, call.actor, rights=RIGHTS), call.key, usage=self._usage)
+        if self._settings.extract_url:
+            ctx.idle_learner = self._tag if self._settings.learn_after else ""
+        return ctx
+
+    async def learn_when_idle(self) -> None:
+        """Learn from the idle conversations that were written for this program's endpoint, until cancelled."""
+        from mnemolog.runtime.extraction.loop import learn_idle_conversations
+
+        async with self._idle_turn:
+            await learn_idle_conversations(self._settings, self._parts.core.store, self._learner, self._is_mine)
+
+    def is_unused(self) -> bool:
+        """Return whether the program has probably ended."""
+        return not self._idle_turn.locked() and time.monotonic() - self.used_at > _UNUSED_SECONDS
+
+    def _is_mine(self, row: MessageRow) -> bool:
+        return row.get("learner") == self._tag
+
+    @cached_property
+    def _learner(self) -> Learner:
+        return self._parts.build_learner(self._settings)
+
+    @cached_property
+    def _tag(self) -> str:
+        """Stands for the endpoint in the log. A URL's user and query are left out, because they may contain a key."""
+        url = urlsplit(self._settings.extract_url)
+        endpoint = f"{url.netloc.rpartition('@')[2]}{url.path.rstrip('/')}"
+        return hashlib.sha256(endpoint.encode()).hexdigest()[:16]
