@@ -33,7 +33,7 @@ from mnemolog.projections.views import keys
 _PAGE = 500
 _COUNTED = ("memories", "retired", "messages", "spaces", "sessions")
 _INSIDE = {"ordinal", "source", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
-_INSIDE |= {"moved", "original", "kept", "piece", "tokens", "learn", "learner", "undo"}
+_INSIDE |= {"moved", "original", "kept", "piece", "seen_by", "partly", "unread", "learn", "learner", "undo"}
 """Fields left out of a person's copy: internal ones, and the person's own name."""
 _ELSEWHERE = {"known", "said"}
 """The times of imported memories and messages in the other system."""

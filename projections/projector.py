@@ -26,6 +26,7 @@ from mnemolog.domain.values.rules import WORK_LIMIT
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.view_ops import Op
 from mnemolog.projections.views import (
+    budgets,
     credentials,
     erasures,
     memories,
@@ -53,6 +54,7 @@ _VIEWS: dict[str, Callable[[Fact], Sequence[Op]]] = {
     "owner": erasures.view,
     "person": people.view,
     "policy": policies.view,
+    "budget": budgets.view,
     "access": credentials.view,
 }
 

@@ -6,8 +6,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, cast
 
+from mnemolog.domain.aggregates.memory import SUPERSEDED
 from mnemolog.domain.erasure.owner import is_visible
-from mnemolog.domain.ports.queries import MemoryRow, MessageRow
+from mnemolog.domain.ports.queries import MemoryRow, MessageRow, list_pieces
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.streams import tenant_of
@@ -35,26 +36,28 @@ class Provenance:
         self.partitions = partitions
 
     async def find_learned(self, tenant: str, message: MessageRow) -> Sequence[MemoryRow]:
-        """Return the memories of a message's piece: those that are erased with it."""
-        piece = message.get("piece")
-        return await self._read_memories(tenant, piece, keys.piece(tenant, piece)) if piece else []
+        """Return the memories of the pieces that have seen a message: those that are erased with it."""
+        indexes = [keys.piece(tenant, piece) for piece in list_pieces(message)]
+        return [row for index in indexes for row in await self._read_memories(tenant, message["id"], index)]
 
     async def find_lineage(self, tenant: str, memory: MemoryRow) -> Sequence[MemoryRow]:
         """Return the members of a memory's lineage, oldest first; none if it was not learned."""
         lineage = memory["learned"]["lineage"] if "learned" in memory else None
-        return await self._read_memories(tenant, lineage, keys.lineage(tenant, lineage)) if lineage else []
+        rows = await self._read_memories(tenant, lineage, keys.lineage(tenant, lineage)) if lineage else []
+        late = any(row["learned"].get("late") for row in rows)
+        return sorted(rows, key=lambda row: row.get("known", row["created"])) if late else rows
 
     async def find_predecessors(self, tenant: str, memory: MemoryRow) -> Sequence[MemoryRow]:
         """Return what a memory has replaced, newest first: those that are erased with it."""
         found = [memory]
         for row in reversed(await self.find_lineage(tenant, memory)):
-            if row.get("retired") == "replaced" and row.get("successor") == found[-1]["id"]:
+            if row.get("retired") in SUPERSEDED and row.get("successor") == found[-1]["id"]:
                 found.append(row)
         return found[1:]
 
     async def find_outdated(self, tenant: str, messages: Iterable[MessageRow]) -> set[str]:
         """Return the ids of messages that a retired memory cites, from the pieces of these messages."""
-        pieces = {row.get("piece"): row for row in messages}
+        pieces = {tuple(list_pieces(row)): row for row in messages}
         learned = [memory for row in pieces.values() for memory in await self.find_learned(tenant, row)]
         return {cited for memory in learned if memory.get("retired") for cited in memory["learned"]["cites"]}
 
@@ -128,10 +131,10 @@ class Provenance:
         due = [(tenant_of(key), row["agent"], row["invoker"], row["group"]) for at, key, row in page if at < before]
         return [WaitingConversation(*one) for one in dict.fromkeys(due)], page[-1][:2] if len(due) == _PAGE else None
 
-    async def read_costs(self, tenant: str, since: int) -> Sequence[tuple[int, str, int]]:
-        """Return time, first message and tokens of the pieces that were read since a time (µs)."""
-        entries = await merge_pages(self._store, self._list_sources(keys.costs(tenant)), after=(since, ""))
-        return [(time, key, row["tokens"]) for time, key, row in entries]
+    async def read_spent_tokens(self, tenant: str, day: int) -> int:
+        """Return the tokens that learning has cost on a day, which is counted from 1970."""
+        (row,) = await self._store.rows(partition_of(slot_of(tenant), self.partitions), [keys.budget(tenant)])
+        return int(row["total"]) if row and row["day"] == day else 0
 
     def _list_sources(self, index: str) -> Sequence[Source]:
         return [Source(partition, index) for partition in range(self.partitions)]

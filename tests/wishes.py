@@ -21,6 +21,7 @@ from mnemolog.domain.aggregates.access import (
     RevokeToken,
     TokenTarget,
 )
+from mnemolog.domain.aggregates.budget import SpendTokens
 from mnemolog.domain.aggregates.learning import Learn
 from mnemolog.domain.aggregates.maintenance import (
     CompleteExtraction,
@@ -134,6 +135,10 @@ def learn(messages, *texts, replaces=None, agent="bot", invoker="ann", group="ch
         parts[0]["replaces"] = dict(zip(("id", "version"), replaces, strict=True))
     target = {"agent": agent, "invoker": invoker, "group": group, "messages": messages, "model": "small", **fields}
     return Learn(target=target, parts=parts)
+
+
+def spend_tokens(tokens=100):
+    return SpendTokens(target=Tenant(), parts=[{"tokens": tokens}])
 
 
 def undo(*steps, agent="bot", invoker="ann"):

@@ -62,6 +62,7 @@ _CATEGORIES = (
     ),
     _Category("Credentials", ("access.",), (), "for ever, without names of persons"),
     _Category("Retention policy", ("policy.",), ("Retention",), "for ever; nothing of a person"),
+    _Category("Cost of learning", ("budget.",), (), "for ever; nothing of a person"),
 )
 
 

@@ -19,7 +19,7 @@ from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
-from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
+from mnemolog.domain.values.streams import SINGLETONS, kind_of, own_id, tenant_of
 
 _PAGE = 2_000
 _ATTEMPTS = 5
@@ -123,7 +123,7 @@ class AuditSubject:
             return slot_of(*self.owner)
         if self.stream is None:
             return None
-        if "/" in self.stream and kind_of(self.stream) in {"policy", "access"}:
+        if "/" in self.stream and kind_of(self.stream) in SINGLETONS:
             return slot_of(tenant_of(self.stream))
         known = parse_id(own_id(self.stream))
         return None if known is None else slot_in(known)

@@ -16,8 +16,8 @@ T = TypeVar("T")
 class Entry:
     """A memory in its present state. `version` starts with 1 and rises with each write.
 
-    `retired` is "replaced", "removed", "undone" or "expired", if it is. A learned memory has the name of its
-    `conversation`, and in `sources` the ids of the messages that it cites. A `pinned` one is in every context.
+    `retired` is "replaced", "repeated", "removed", "undone" or "expired", if it is. A learned memory has the name
+    of its `conversation`, and in `sources` the ids of the messages that it cites. A `pinned` one is in every context.
     """
 
     id: str

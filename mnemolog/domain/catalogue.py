@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from mnemolog.domain.aggregates import (
     access,
+    budget,
     learning,
     maintenance,
     memory,
@@ -50,6 +51,7 @@ COMMANDS: dict[str, type[Command]] = {
         learning.Learn,
         undo.Undo,
         policy.SetRetention,
+        budget.SpendTokens,
         access.CreateClient,
         access.RevokeClient,
         access.CreateToken,
@@ -98,6 +100,7 @@ FACTS: dict[str, type[Payload]] = {
         message.MessageReinstated,
         message.MessageErased,
         policy.RetentionSet,
+        budget.TokensSpent,
         access.ClientCreated,
         access.ClientRevoked,
         access.TokenCreated,

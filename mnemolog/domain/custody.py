@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
-from mnemolog.domain.aggregates import access, memory, message, person, policy, session, space, strategy
+from mnemolog.domain.aggregates import access, budget, memory, message, person, policy, session, space, strategy
 from mnemolog.domain.erasure import owner
 from mnemolog.domain.values.schema import Payload
 
@@ -112,11 +112,12 @@ CUSTODY: dict[type[Payload], Custody] = {
     message.MessageAdded: _declare_content(
         "agent invoker group content metadata name title", "number role created given learn learner"
     ),
-    message.MessageRead: _declare_bookkeeping("piece tokens"),
+    message.MessageRead: _declare_bookkeeping("piece tokens partly unread seen_by"),
     message.MessageWithdrawn: _declare_content("", "undo", OnRestore.REVISE),
     message.MessageReinstated: _declare_content("", "undo", OnRestore.REVISE),
     message.MessageErased: _declare_lasting("took ended next live", OnRestore.ERASE),
     policy.RetentionSet: _declare_lasting("message_days memory_days usage_log_days", OnRestore.SET_POLICY),
+    budget.TokensSpent: _declare_lasting("tokens day total", OnRestore.LOSE),
     access.ClientCreated: _declare_lasting(
         "client secret_sha256 identity_zone subscribers roles admin ends", OnRestore.LOSE
     ),

@@ -10,6 +10,7 @@ from typing import Any
 
 from mnemolog.domain.aggregates import (
     access,
+    budget,
     learning,
     maintenance,
     memory,
@@ -91,6 +92,7 @@ _DECIDERS: dict[type[Command], Callable[[StateReader, DecisionContext, Any], Dec
     learning.Learn: learning.learn,
     undo.Undo: undo.undo,
     policy.SetRetention: policy.set_retention,
+    budget.SpendTokens: budget.spend,
     access.CreateClient: access.create_client,
     access.RevokeClient: access.revoke_client,
     access.CreateToken: access.create_token,

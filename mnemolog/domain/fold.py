@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from mnemolog.domain.aggregates import access, memory, message, person, policy, session, space
+from mnemolog.domain.aggregates import access, budget, memory, message, person, policy, session, space
 from mnemolog.domain.aggregates.memory import MemoryDeleted
 from mnemolog.domain.aggregates.state import Body, Delta, Ended, Slot, StateReader, Stream, StreamHead, Written
 from mnemolog.domain.erasure import owner
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.idempotency import remember
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.streams import kind_of, own_id
+from mnemolog.domain.values.streams import SINGLETONS, kind_of, own_id
 
 _EVOLVERS: dict[str, Callable[[StateReader, Any, Fact, Delta], Body]] = {
     "space": space.evolve,
@@ -27,8 +27,8 @@ _EVOLVERS: dict[str, Callable[[StateReader, Any, Fact, Delta], Body]] = {
     "person": person.evolve,
     "policy": policy.evolve,
     "access": access.evolve,
+    "budget": budget.evolve,
 }
-_NEVER_ERASED = {"policy", "access"}
 
 
 def evolve(seen: StateReader, fact: Fact) -> Delta:
@@ -47,7 +47,7 @@ def evolve(seen: StateReader, fact: Fact) -> Delta:
     if isinstance(fact.payload, Erased):
         for gone in fact.payload.took:
             delta.written[fact.stream, gone.version] = None
-    elif kind not in _NEVER_ERASED:
+    elif kind not in SINGLETONS:
         delta.written[fact.stream, fact.version] = Written(
             fact.version, fact.subject, fact.ordinal, fact.link, fact.command, fact.nth, fact.time
         )

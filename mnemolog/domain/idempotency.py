@@ -13,7 +13,7 @@ from __future__ import annotations
 import hmac
 from collections.abc import Sequence
 
-from mnemolog.domain.aggregates import access, memory, message, person, policy, session_commands, space
+from mnemolog.domain.aggregates import access, budget, memory, message, person, policy, session_commands, space
 from mnemolog.domain.aggregates.learning import Learn
 from mnemolog.domain.aggregates.maintenance import CompleteExtraction
 from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireMemory
@@ -96,8 +96,8 @@ def same_parts(acceptance: Acceptance, parts: Sequence[bytes]) -> bool:
 
 def same_deed(acceptance: Acceptance, command: Command) -> bool:
     """Tell whether the accepted facts are of types that this command can lead to; True if some have been erased."""
-    # Further facts about memories only follow from the first: lineages, and what was learned from a message.
-    done = {fact.kind for fact in acceptance.facts if fact.nth == 0 or kind_of(fact.stream) != "memory"}
+    # Further facts about memories and messages only follow from the first: lineages, and what was learned.
+    done = {fact.kind for fact in acceptance.facts if fact.nth == 0 or kind_of(fact.stream) not in {"memory", "group"}}
     return type(command) not in _LEAVES or "" in done or done in _LEAVES[type(command)]
 
 
@@ -141,8 +141,8 @@ def _has_same_first_fact(seen: StateReader, first: Answered, tenant: str, comman
             )
         case space.UpdateSpace() | space.DeleteSpace():
             return first.stream == stream(tenant, "space", command.target.space)
-        case policy.SetRetention():
-            return first.stream == name_singleton(tenant, "policy")
+        case policy.SetRetention() | budget.SpendTokens():
+            return kind_of(first.stream) == ("policy" if isinstance(command, policy.SetRetention) else "budget")
         case (
             access.CreateClient()
             | access.RevokeClient()

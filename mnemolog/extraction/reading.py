@@ -11,10 +11,10 @@ from typing import Literal, NamedTuple
 
 from pydantic import BaseModel
 
-from mnemolog.domain.aggregates.learning import SENTENCE_LIMIT
 from mnemolog.extraction.model import Meter, Prompt, Reader, WindowExceeded, format_json
 from mnemolog.extraction.pieces import Line, pack, split_line
 
+SENTENCE_LIMIT = 20
 SENTENCE_LENGTH = 500
 _SMALLEST_PIECE = 800
 _INSTRUCTIONS = f"""\

@@ -84,4 +84,4 @@ class IdleLearning:
 
 
 def _is_waiting(row: MessageRow) -> bool:
-    return "learn" in row and "piece" not in row
+    return "learn" in row and ("piece" not in row or row.get("unread", False))

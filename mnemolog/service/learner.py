@@ -85,10 +85,8 @@ class Learner:
                     result = await self._store(ctx, talk, work, meter)
                 finally:
                     tokens += meter.tokens
-                    if not isinstance(result, Accepted):
-                        self.budget.add_unlogged(ctx.tenant, meter.tokens)
+                    await self.budget.spend(ctx.tenant, meter.tokens)
                 if not isinstance(result, Rejected):
-                    await self.budget.update(ctx.tenant)
                     return await self._report(ctx.tenant, work, result.facts if result else (), tokens)
                 refusal = rejection_error(result)  # something has changed meanwhile: take the piece as it is now
         raise refusal

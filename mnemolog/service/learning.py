@@ -36,7 +36,9 @@ class Learning(UseCases):
         if self.learner is None:
             raise ServiceError(Reason.INVALID, _NO_MODEL)
         after = parse_cursor(request.after)
-        return await self.learner.learn_piece(ctx, talk, lambda row: request.failed or "piece" not in row, after)
+        return await self.learner.learn_piece(
+            ctx, talk, lambda row: request.failed or "piece" not in row or row.get("unread", False), after
+        )
 
     @use_case()
     async def origin(self, ctx: Context, request: EntryId) -> Origin:

@@ -1,58 +1,61 @@
 """Limit the tokens that learning costs for a tenant in one day (UTC).
 
-What was learned has its cost in the log, so all processes see it, also after a restart. Attempts that left no fact are
-known only to the process that made them.
+Every cost goes into the log, also that of an attempt that stored nothing. So all processes see the same sum, and it
+outlasts restarts and erasures.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+import logging
+from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass, field
 
+from mnemolog.domain.aggregates.budget import Cost, SpendTokens
+from mnemolog.domain.aggregates.policy import Tenant
+from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.projections.provenance import Provenance
+from mnemolog.service.bus import CommandBus
+from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
 
-_OVERLAP = 60 * SECOND
-"""The views of some partitions lag, so the last costs are read again."""
-
-
-@dataclass(slots=True)
-class _Account:
-    tokens: int = 0
-    read_at: int = 0
-    counted: set[tuple[int, str, int]] = field(default_factory=set)
+_ACTOR = f"{WORKERS}learning"
+"""Not the caller, because the fact stays for ever."""
+_log = logging.getLogger(__name__)
 
 
 class TokenBudget:
-    """`limit` tokens for each tenant and day; 0 for any number."""
+    """`limit` tokens for each tenant and day; 0 for any number, which are not counted."""
 
-    def __init__(self, provenance: Provenance, clock: Callable[[], int], limit: int) -> None:
-        self._provenance, self._clock, self._limit = provenance, clock, limit
-        self._midnight = 0
-        self._accounts: dict[str, _Account] = defaultdict(_Account)
+    def __init__(self, provenance: Provenance, bus: CommandBus, clock: Callable[[], int], limit: int) -> None:
+        self._provenance = provenance
+        self._bus = bus
+        self._clock = clock
+        self._limit = limit
+        self._unlogged: Counter[str] = Counter()
+
+    async def count_left(self, tenant: str) -> int | None:
+        """Return how many tokens the tenant may still spend today; None for any number."""
+        if not self._limit:
+            return None
+        spent = await self._provenance.read_spent_tokens(tenant, self._clock() // DAY)
+        return max(0, self._limit - spent - self._unlogged[tenant])
 
     async def require_tokens(self, tenant: str) -> None:
         """Raise ServiceError if today's tokens are spent."""
-        if 0 < self._limit <= await self.update(tenant):
+        await self.spend(tenant, 0)
+        if await self.count_left(tenant) == 0:
             detail = f"learning has spent today's {self._limit:,} tokens (MNEMOLOG_LEARN_TOKENS); go on after 00:00 UTC"
             raise ServiceError(Failure.TOO_MANY, detail, retry_after=(DAY - self._clock() % DAY) // SECOND + 1)
 
-    def add_unlogged(self, tenant: str, tokens: int) -> None:
-        """Count tokens that no fact names."""
-        self._accounts[tenant].tokens += tokens
-
-    async def update(self, tenant: str) -> int:
-        """Count the new costs in the log, which stay counted if they are erased. Return today's sum."""
-        now = self._clock()
-        if now - now % DAY != self._midnight:
-            self._midnight = now - now % DAY
-            self._accounts.clear()
-        account = self._accounts[tenant]
-        if self._limit:
-            costs = set(await self._provenance.read_costs(tenant, max(self._midnight, account.read_at - _OVERLAP)))
-            account.tokens += sum(tokens for _, _, tokens in costs - account.counted)
-            account.counted |= costs
-            account.read_at = now
-        return account.tokens
+    async def spend(self, tenant: str, tokens: int) -> None:
+        """Count tokens. If the log does not take them now, they are sent with the next ones."""
+        tokens += self._unlogged.pop(tenant, 0)
+        if not tokens or not self._limit:
+            return
+        command = SpendTokens(target=Tenant(), parts=(Cost(tokens=tokens),))
+        try:
+            await self._bus.send(Context(Principal(tenant, _ACTOR)), command)
+        except ServiceError as error:
+            _log.warning("%d tokens of %s are not in the log yet: %s", tokens, tenant, error)
+            self._unlogged[tenant] += tokens

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from mnemolog.domain.aggregates.memory import MemoryAdded
 from mnemolog.domain.aggregates.message import message_of
-from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd, list_pieces
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import DAY, from_text
@@ -32,7 +32,7 @@ class Selection:
     period: range
     messages: Sequence[MessageRow] = ()
     memories: Sequence[MemoryRow] = ()
-    pieces: set[str | None] = field(default_factory=set)
+    pieces: set[str] = field(default_factory=set)
     facts: Mapping[str, Sequence[Fact]] = field(default_factory=dict)
 
     def covers(self, fact: Fact) -> bool:
@@ -66,8 +66,8 @@ async def select(ports: Ports, tenant: str, request: UndoRequest) -> Selection:
         messages = [said for one in ids if one != ids[one] and (said := await ports.queries.message(tenant, ids[one]))]
     found.messages = [row for row in messages if _is_owned(request, row)]
     by_id = {row["id"]: row for row in memories if _is_owned(request, row)}
-    for piece, message in {row.get("piece"): row for row in found.messages}.items():
-        found.pieces.add(piece)
+    for pieces, message in {tuple(list_pieces(row)): row for row in found.messages}.items():
+        found.pieces.update(pieces)
         by_id |= {row["id"]: row for row in await ports.provenance.find_learned(tenant, message)}
     found.facts = await ports.audits.read_memories(tenant, by_id)
     found.memories = sorted((by_id[one] for one in found.facts), key=lambda row: (row["created"], row["id"]))

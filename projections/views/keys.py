@@ -21,6 +21,8 @@ PERSONS = '["persons"]'
 """The index of holds and of erasures under way, of people, in all tenants."""
 UNLEARNED = '["unlearned"]'
 """The index of messages that wait for the learning worker, in all tenants, by time."""
+LEARNED = '["learned"]'
+"""The messages that have left `UNLEARNED` because they were read."""
 POLICIES = '["policies"]'
 """The index of the tenants that have set a policy."""
 
@@ -101,11 +103,6 @@ def expiry_index(tenant: str) -> str:
     return index("expiring", tenant)
 
 
-def costs(tenant: str) -> str:
-    """Return the index of the first messages of pieces, which have their tokens, by when they were read."""
-    return index("costs", tenant)
-
-
 def space(tenant: str, identifier: str) -> str:
     """Return the key of a space's row."""
     return f"{tenant}/space/{identifier}"
@@ -161,6 +158,11 @@ def policy(tenant: str) -> str:
     return f"{tenant}/policy/policy"
 
 
+def budget(tenant: str) -> str:
+    """Return the key of the row with what a tenant's learning has cost."""
+    return f"{tenant}/budget/budget"
+
+
 def client(tenant: str, identifier: str) -> str:
     """Return the key of a client's row."""
     return f"{tenant}/client/{identifier}"
@@ -194,6 +196,8 @@ def stream_of(row: str) -> str | None:
             )
         case "policy":
             return name_singleton(tenant, "policy")
+        case "budget":
+            return name_singleton(tenant, "budget")
         case "client" | "token" | "key":
             return name_singleton(tenant, "access")
         case _:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mnemolog.domain.aggregates.memory import (
+    SUPERSEDED,
     MemoryAdded,
     MemoryDeleted,
     MemoryErased,
@@ -83,7 +84,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 Move(key, _CURRENT, _RETIRED),
                 Rescore(key, "changed", fact.offset),
                 Unrank(key, "expiring"),
-                Unrank(key, "due") if why == "replaced" else Rank(key, "due", keys.due("retirement"), fact.time),
+                Unrank(key, "due") if why in SUPERSEDED else Rank(key, "due", keys.due("retirement"), fact.time),
                 *link_undo(key, fact, undo),
             ]
         case MemoryRestored(expires=expires, kept=kept, undo=undo):
@@ -110,7 +111,7 @@ def _record_origin(key: str, fact: Fact, added: MemoryAdded) -> list[Op]:
     ops = [Put(key, {"conversation": added.conversation}), *_link_conversation(key, fact, added.conversation)]
     if learned := added.learned:
         ops += [
-            Put(key, {"learned": learned.model_dump()}),
+            Put(key, {"learned": learned.model_dump(exclude_defaults=True)}),
             Rank(key, "piece", keys.piece(fact.tenant, learned.piece), fact.ordinal),
             Rank(key, "lineage", keys.lineage(fact.tenant, learned.lineage), fact.ordinal),
         ]

@@ -16,7 +16,7 @@ from mnemolog.domain.aggregates.message import (
     message_of,
 )
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
+from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.memories import dump_metadata, link_undo, map_original_time, places
 
@@ -63,11 +63,8 @@ def view(fact: Fact) -> Sequence[Op]:
             if added.learn:
                 ops += [Put(key, {"learn": True}), Rank(key, "unlearned", keys.UNLEARNED, fact.time)]
             return ops
-        case MessageRead(piece=piece, tokens=tokens):
-            ops = [Put(key, {"piece": piece}), Unrank(key, "unlearned")]
-            if tokens:
-                ops += [Put(key, {"tokens": tokens}), Rank(key, "costs", keys.costs(tenant), fact.time)]
-            return ops
+        case MessageRead() as read:
+            return _record_reading(key, read)
         case MessageWithdrawn(undo=undo) | MessageReinstated(undo=undo):
             fields = {"withdrawn": isinstance(fact.payload, MessageWithdrawn), "undo": undo}
             return [Put(key, fields), Unrank(key, "unlearned"), *link_undo(key, fact, undo)]
@@ -76,3 +73,12 @@ def view(fact: Fact) -> Sequence[Op]:
             return [*(Drop(keys.message(tenant, message_of(gone.subject))) for gone in took), conversation]
         case _:
             return []
+
+
+def _record_reading(key: str, read: MessageRead) -> list[Op]:
+    """A message of the learning worker moves between two indexes, so that it waits again when it becomes unread."""
+    fields: dict[str, object] = {"piece": read.piece}
+    if read.seen_by or read.partly:  # each later reading of the message has `seen_by`, too
+        fields |= {"seen_by": read.seen_by or [read.piece], "partly": read.partly, "unread": read.unread}
+    move = Move(key, keys.LEARNED, keys.UNLEARNED) if read.unread else Move(key, keys.UNLEARNED, keys.LEARNED)
+    return [Put(key, fields), move]

@@ -217,6 +217,7 @@ def _learn(told: Telling, owner: dict[str, str]) -> None:
     undone = {"memory": berlin.subject, "expected": 1, "standing": "undone"}
     say(wishes.undo({"message": message, "withdrawn": True}, undone, **owner))
     say(wishes.undo({"message": message, "withdrawn": False}, **owner))
+    say(wishes.spend_tokens(321), by="worker/learning")
 
 
 def golden() -> dict[Path, str]:

@@ -58,10 +58,13 @@ class Learners:
 
 
 async def lineages(world):
-    """No message was learned twice; each learned memory is replaced by the next that stands, the last by none."""
+    """Only unread messages were learned; each learned memory is replaced by the next that stands, the last by none."""
     for partition, history in enumerate(world.histories):
-        read = [fact.subject for fact in invariants.facts_of(history.records) if isinstance(fact.payload, MessageRead)]
-        assert len(read) == len(set(read))
+        read = set()
+        for fact in invariants.facts_of(history.records):
+            if isinstance(fact.payload, MessageRead):
+                assert fact.payload.unread or fact.subject not in read
+                read ^= {fact.subject}
         members = defaultdict(list)
         for row in invariants.dump(world.store, partition)[0].values():
             if "learned" in row and row.get("retired") != "undone":

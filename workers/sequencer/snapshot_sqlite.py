@@ -26,6 +26,7 @@ from mnemolog.domain.aggregates.state import (
     AccessState,
     Answered,
     Body,
+    BudgetState,
     Delta,
     Ended,
     EventToken,
@@ -49,10 +50,11 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.log.sqlite import all_or_nothing, translate_errors
 from mnemolog.workers.sequencer.state import LoadedStream
 
-VERSION = 1
+VERSION = 2
 """Raise it when existing facts fold to another state than before. Every partition is then replayed once."""
 _BODIES: tuple[type[Body], ...] = (
     SpaceState, SessionState, MemoryState, GroupState, OwnerState, PolicyState, AccessState, Ended, PersonState,
+    BudgetState,
 )  # fmt: skip
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS state_meta (name TEXT PRIMARY KEY, value BLOB) WITHOUT ROWID;

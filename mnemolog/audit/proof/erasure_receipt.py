@@ -35,6 +35,7 @@ from mnemolog.domain.aggregates.learning import Learn
 from mnemolog.domain.aggregates.memory import MemoryDeleted, MemoryErased
 from mnemolog.domain.aggregates.message import NewMessage, message_of
 from mnemolog.domain.aggregates.person import ClosePerson
+from mnemolog.domain.aggregates.readings import get_first_message
 from mnemolog.domain.aggregates.session import entry
 from mnemolog.domain.aggregates.session_commands import EventChange, NewEvent
 from mnemolog.domain.aggregates.undo import SetText, Undo
@@ -118,7 +119,11 @@ class Scan:
         if kind_of(self.stream) != "group":
             return []
         covered = {message_of(gone["subject"]) for gone in self.erased.values() if self.means(gone["subject"])}
-        return [one["stream"] for one, piece in self._learned if piece in covered or one["source"] in self._sources]
+        return [
+            one["stream"]
+            for one, piece in self._learned
+            if get_first_message(piece) in covered or one["source"] in self._sources
+        ]
 
     def left(self) -> int:
         """Return how many of the covered values are in the log: not erased, or erased but not compacted away."""
@@ -217,7 +222,7 @@ def _classify_command(record: CommandRecord, things: set[str], scan: Scan) -> tu
     match said.command:
         case Learn(target=piece, parts=sentences):
             learned = any(is_made_by(thing, said.secret, nth) for thing in things for nth in range(len(sentences)))
-            return bool(sentences), learned or not things.isdisjoint(piece.messages)
+            return bool(sentences), learned or not things.isdisjoint([*piece.messages, *piece.context])
         case Undo(parts=steps):
             about = any(isinstance(step, SetText) and step.memory in things for step in steps)
             return about, about

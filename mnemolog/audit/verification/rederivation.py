@@ -344,10 +344,11 @@ def _parse_position(text: str) -> Position:
 def candidates(given: Rules, former: Sequence[Rules] = ()) -> tuple[Rules, ...]:
     """Return the rules that decisions may have been made under: the given ones, and the former ones.
 
-    Each is tried with `never_allowed` and `learning` on and off, and with `unique_ids` off; the given ones also without
-    any signers.
+    Each is tried with `never_allowed` and `learning` on and off, and with `relearning` and `unique_ids` off; the given
+    ones also without any signers.
     """
     known = (given, *former, replace(given, signers=(), authorities=()))
     both = [one for rules in known for one in (rules, replace(rules, never_allowed=not rules.never_allowed))]
     both += [replace(rules, learning=not rules.learning) for rules in both]
-    return tuple(dict.fromkeys([*both, *(replace(rules, unique_ids=False) for rules in both)]))
+    older = [replace(rules, relearning=False) for rules in both]
+    return tuple(dict.fromkeys([*both, *older, *(replace(rules, unique_ids=False) for rules in (*older, *both))]))

@@ -87,6 +87,7 @@ def _parse_rules(line: str) -> Rules:
     read: dict[str, Any] = json.loads(line)
     said: dict[str, Any] = {name: tuple(value) if isinstance(value, list) else value for name, value in read.items()}
     said.setdefault("unique_ids", False)  # a line from before this rule existed
+    said.setdefault("relearning", False)
     for one in fields(Rules):
         if type(said.get(one.name, one.default)) is not type(one.default):
             message = f"{one.name} is of another type"

@@ -6,38 +6,50 @@ changed meanwhile. A piece is named after its first message.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from typing import Annotated, ClassVar, Self
 
 from pydantic import Field, model_validator
 
-from mnemolog.domain.aggregates import lineage, memory, message
+from mnemolog.domain.aggregates import lineage, memory, message, readings
 from mnemolog.domain.aggregates.memory import Learned, MemoryAdded, MemoryRetired
-from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, StateReader
+from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, MemoryState, StateReader
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.schema import Command, Id, Instant, Name, Part, nonempty
 from mnemolog.domain.values.streams import own_id, stream
+from mnemolog.domain.values.times import from_text
 
-SENTENCE_LIMIT = 20
-PIECE_LIMIT = 100
-"""The most messages of a piece."""
+SENTENCE_LIMIT = 100
+"""The most memories of a piece, so that one command can erase them all."""
 
 
 class Piece(message.Conversation):
-    """The messages that a model was shown, and the tokens that this cost. `failed`: it gave no valid answer."""
+    """The messages that a model has read, and the tokens that this cost.
+
+    `context`: earlier messages that it was shown with them. `failed`: it gave no valid answer. `partly`: a sentence was
+    dropped that may be true, so the messages may be read again.
+    """
 
     messages: Annotated[list[Id], Field(min_length=1, max_length=PIECE_LIMIT)]
     model: Name
     tokens: Annotated[int, Field(ge=0, lt=2**53)] = 0
     failed: bool = False
+    context: Annotated[list[Id], Field(max_length=CONTEXT_LIMIT)] = Field(default_factory=list)
+    partly: bool = False
 
 
 class Sentence(Part):
-    """A new memory, the messages that support it, when they were said, and the learned memory that it outdates."""
+    """A new memory, the messages that support it, and when they were said.
+
+    It joins the lineage of the current memory that it `replaces`. `repeats` is a member that says the same.
+    """
 
     content: Annotated[str, Field(min_length=1)]
     cites: Annotated[list[Id], Field(min_length=1, max_length=PIECE_LIMIT)]
     created: Instant | None = None
     replaces: message.Given | None = None
+    repeats: Id | None = None
 
 
 class Learn(Command):
@@ -49,10 +61,11 @@ class Learn(Command):
 
     @model_validator(mode="after")
     def _check_references(self) -> Self:
-        named = [*self.target.messages, *(part.replaces.id for part in self.parts if part.replaces)]
+        outdated = [part.replaces.id for part in self.parts if part.replaces and not part.repeats]
+        named = [*self.target.messages, *self.target.context, *outdated]
         citable = set() if self.target.failed else set(self.target.messages)
         if len(set(named)) < len(named) or not all(citable.issuperset(part.cites) for part in self.parts):
-            problem = "name each message and each replaced memory once, and cite only messages that were read"
+            problem = "name each message and each outdated memory once, and cite only messages that were read"
             raise ValueError(problem)
         return self
 
@@ -61,47 +74,80 @@ def learn(seen: StateReader, case: DecisionContext, command: Learn) -> Decision:
     """Decide on a piece. Of two commands about the same message, the second is refused."""
     piece = command.target
     group = message.group_of(seen, case, piece)
-    if group is None or not all(_is_unread(seen, case, group, one) for one in piece.messages):
+    if group is None or not readings.can_read(seen, case, group, piece.messages, piece.context):
         return Rejected(Reason.VERSION_MISMATCH, "a message of this piece has been read, withdrawn or erased meanwhile")
     owner = memory.owner_mark(seen, case.tenant, piece.agent, piece.invoker)
-    added, retired = [], []
+    for replaced in filter(None, (sentence.replaces for sentence in command.parts)):
+        name = stream(case.tenant, "memory", replaced.id)
+        old = memory.current(seen, name, case.at)
+        if old is None or old.owner != owner or not old.lineage or old.edited or old.kept:
+            return Rejected(Reason.VERSION_MISMATCH, "only a current memory, as it was learned, can be replaced")
+        if refusal := memory.lost_update(seen, name, replaced.version):
+            return refusal
+    name = readings.name_piece(seen, group, piece.messages[0])
+    return [*_add_memories(seen, case, command, name), *_mark_read(seen, group, piece, name)]
+
+
+def _add_memories(seen: StateReader, case: DecisionContext, command: Learn, piece_name: str) -> list[Draft]:
+    """Return the new memories, and the facts that put each into its place in a lineage."""
+    piece, added = command.target, []
+    lineages: dict[str, dict[str, MemoryState]] = defaultdict(dict)
     for nth, sentence in enumerate(command.parts):
-        identifier = root = case.new_id(nth)
-        if sentence.replaces is not None:
-            name = stream(case.tenant, "memory", sentence.replaces.id)
-            old = memory.current(seen, name, case.at)
-            if old is None or old.owner != owner or not old.lineage or old.edited or old.kept:
-                return Rejected(Reason.VERSION_MISMATCH, "only a current memory, as it was learned, can be replaced")
-            if refusal := memory.lost_update(seen, name, sentence.replaces.version):
-                return refusal
-            # A full lineage ends here, and is erased after the grace.
-            full = len(lineage.read_members(seen, old.lineage)) >= lineage.LINEAGE_LIMIT
-            root = identifier if full else old.lineage
-            ended = MemoryRetired(why="removed" if full else "replaced", by=identifier)
-            retired.append(Draft(name, own_id(name), ended))
+        identifier = case.new_id(nth)
+        name = stream(case.tenant, "memory", identifier)
+        state = _make_member(seen, case, sentence, nth)
+        if sentence.replaces and (old := memory.live(seen, stream(case.tenant, "memory", sentence.replaces.id))):
+            members = lineages[old.lineage] = lineages[old.lineage] or lineage.read_members(seen, old.lineage)
+            members[name] = state = _join(case, members, state, sentence, old.lineage)
+        origin = nonempty(repeats=state.repeats, late=state.late)
+        learned = Learned(piece=piece_name, cites=sentence.cites, model=piece.model, lineage=state.lineage, **origin)
         payload = MemoryAdded(
             agent=piece.agent,
             invoker=piece.invoker,
             content=sentence.content,
             conversation=piece.group,
-            learned=Learned(piece=piece.messages[0], cites=sentence.cites, model=piece.model, lineage=root),
+            learned=learned,
             **nonempty(created=sentence.created),
         )
-        added.append(Draft(stream(case.tenant, "memory", identifier), identifier, payload, part=nth))
-    return [*added, *retired, *_mark_read(group, piece)]
+        added.append(Draft(name, identifier, payload, part=nth))
+    return [*added, *(draft for root, members in lineages.items() for draft in _retire_earlier(root, members))]
 
 
-def _is_unread(seen: StateReader, case: DecisionContext, group: str, identifier: str) -> bool:
-    status = message.read_status(seen, message.entry(identifier)) or message.Status()
-    return message.changeable(seen, case, identifier) == group and not status.piece and not status.withdrawn
+def _make_member(seen: StateReader, case: DecisionContext, sentence: Sentence, nth: int) -> MemoryState:
+    """Return what a lineage needs to know of a new memory, which begins one of its own."""
+    ordinal, last = seen.slot(case.slot)
+    known = from_text(sentence.created) if sentence.created else max(case.at, last)
+    return MemoryState(ordinal=ordinal + nth, lineage=case.new_id(nth), known=known)
 
 
-def _mark_read(group: str, piece: Piece) -> list[Draft]:
-    first = piece.messages[0]
-    outcome = nonempty(piece=not piece.failed and first)
-    return [
-        Draft(
-            group, message.entry(one), message.MessageRead(**outcome, **nonempty(tokens=one == first and piece.tokens))
-        )
-        for one in piece.messages
-    ]
+def _join(
+    case: DecisionContext, members: dict[str, MemoryState], new: MemoryState, sentence: Sentence, root: str
+) -> MemoryState:
+    """Return a new memory as a member of a lineage. If that is full, the memory keeps its own."""
+    late = case.rules.relearning and any(member.known > new.known for member in members.values())
+    repeated = members.get(stream(case.tenant, "memory", sentence.repeats or ""))
+    repeats = (repeated.repeats or sentence.repeats or "") if repeated else ""
+    return new._replace(
+        lineage=root if len(members) < lineage.LINEAGE_LIMIT else new.lineage, repeats=repeats, late=late
+    )
+
+
+def _retire_earlier(root: str, members: dict[str, MemoryState]) -> list[Draft]:
+    """Settle a lineage. No replacement leads into or out of a full one: that memory is erased after the grace."""
+    drafts = []
+    for draft in lineage.settle(lineage.sort_members(members)):
+        successor = draft.payload.by if isinstance(draft.payload, MemoryRetired) else None
+        linked = {state.lineage for name, state in members.items() if own_id(name) in {draft.subject, successor}}
+        if linked == {root}:
+            drafts.append(draft)
+        elif not members[draft.stream].retired:
+            drafts.append(draft._replace(payload=MemoryRetired(why="removed", by=successor)))
+    return drafts
+
+
+def _mark_read(seen: StateReader, group: str, piece: Piece, name: str) -> list[Draft]:
+    drafts = [readings.mark_seen(seen, group, identifier, name) for identifier in piece.context]
+    for nth, identifier in enumerate(piece.messages):
+        outcome = nonempty(piece=not piece.failed and name, tokens=nth == 0 and piece.tokens, partly=piece.partly)
+        drafts.append(readings.mark_read(seen, group, identifier, **outcome))
+    return drafts

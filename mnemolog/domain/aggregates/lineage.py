@@ -2,6 +2,9 @@
 
 Each member that is neither undone nor erased is replaced by the next such member. Every decision that changes a member
 ends with `settle_lineages`, so members can be undone, brought back and erased in any order.
+
+Members follow one another by the time of their messages, not of their learning. One whose successor says the same has
+the reason `repeated`. So each conversation has its own copy of a fact, which stays when another conversation goes.
 """
 
 from __future__ import annotations
@@ -22,14 +25,27 @@ Changed = Mapping[str, MemoryState | None]
 def read_members(seen: StateReader, lineage: str) -> dict[str, MemoryState]:
     """Return the members by stream, oldest first; none for the empty lineage of a memory that was not learned."""
     rows = seen.list_owned(memory.lineage_mark(seen, lineage), LINEAGE_LIMIT) if lineage else ()
-    return {row.stream: state for row in rows if (state := memory.live(seen, row.stream))}
+    return sort_members({row.stream: state for row in rows if (state := memory.live(seen, row.stream))})
+
+
+def sort_members(members: Mapping[str, MemoryState]) -> dict[str, MemoryState]:
+    """Return members, which come in the order of their learning, in that of their messages."""
+    if not any(state.late for state in members.values()):  # also where older rules have ignored the times
+        return dict(members)
+    return dict(sorted(members.items(), key=lambda member: member[1].known))
+
+
+def has_successor(members: Mapping[str, MemoryState], name: str) -> bool:
+    """Tell whether a later member is not undone."""
+    later = list(members.values())[list(members).index(name) + 1 :] if name in members else ()
+    return any(state.retired != "undone" for state in later)
 
 
 def find_predecessors(members: Mapping[str, MemoryState], name: str) -> list[str]:
     """Return the members that one has replaced, directly or not, newest first."""
     found = [name]
     for other, state in reversed(list(members.items())):
-        if state.retired == "replaced" and state.successor == own_id(found[-1]):
+        if state.retired in memory.SUPERSEDED and state.successor == own_id(found[-1]):
             found.append(other)
     return found[1:]
 
@@ -38,12 +54,14 @@ def settle(members: Changed) -> Iterator[Draft]:
     """Yield the facts that bring one lineage in order. What a caller has edited or restored is never retired."""
     standing = [(name, state) for name, state in members.items() if state and state.retired != "undone"]
     successors = [own_id(name) for name, _ in standing[1:]]
+    claims = {own_id(name): state.repeats or own_id(name) for name, state in standing}
     for (name, state), successor in zip(standing, [*successors, ""], strict=False):
-        replaceable = state.retired == "replaced" or not (state.retired or state.edited or state.kept)
+        replaceable = state.retired in memory.SUPERSEDED or not (state.retired or state.edited or state.kept)
         if not replaceable or state.successor == successor:
             continue
         if successor:
-            yield Draft(name, own_id(name), memory.MemoryRetired(why="replaced", by=successor))
+            why: memory.Why = "repeated" if claims[successor] == claims[own_id(name)] else "replaced"
+            yield Draft(name, own_id(name), memory.MemoryRetired(why=why, by=successor))
         else:
             yield Draft(name, own_id(name), memory.MemoryRestored(instead_of=state.successor))
 

@@ -43,7 +43,9 @@ from mnemolog.domain.values.streams import own_id, stream
 from mnemolog.domain.values.times import from_text
 
 SeenVersion = Annotated[int, Field(ge=0)]
-Why = Literal["replaced", "removed", "undone", "expired"]
+Why = Literal["replaced", "repeated", "removed", "undone", "expired"]
+SUPERSEDED = frozenset({"replaced", "repeated"})
+"""The reasons of a memory that stays as long as its successor: that one has outdated it, or says the same."""
 _HIDDEN = 1_000
 """The most unfinished erasures of one owner that are looked up; in practice there are far fewer."""
 
@@ -138,13 +140,18 @@ class DeleteMemory(Command):
 
 
 class Learned(BaseModel):
-    """Where a memory was learned: the ids of its piece, of the messages that it cites, and of its lineage."""
+    """Where a memory was learned: the ids of its piece, of the messages that it cites, and of its lineage.
+
+    `repeats`: the first member of the lineage that said the same. `late`: a member is from later messages.
+    """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
     piece: str
     cites: list[str]
     model: str
     lineage: str
+    repeats: str = ""
+    late: bool = False
 
 
 class MemoryAdded(Payload):
@@ -253,7 +260,14 @@ def _open(seen: StateReader, fact: Fact, added: MemoryAdded) -> MemoryState:
         piece_mark(seen, added.learned.piece),
         conversation_mark(seen, *whose, added.conversation or ""),
     )
-    return state._replace(piece=added.learned.piece, lineage=added.learned.lineage, sources=sources)
+    return state._replace(
+        piece=added.learned.piece,
+        lineage=added.learned.lineage,
+        sources=sources,
+        known=from_text(added.created) if added.created else fact.time,
+        late=added.learned.late,
+        repeats=added.learned.repeats,
+    )
 
 
 def apply_change(state: MemoryState, change: Payload) -> MemoryState:

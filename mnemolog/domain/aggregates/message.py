@@ -12,7 +12,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 
 from pydantic import Field
@@ -139,14 +140,18 @@ class MessageAdded(Payload):
 
 
 class MessageRead(Payload):
-    """A model has read a message as part of `piece`; without one, it gave no valid answer.
+    """A model has read a message as part of `piece`; without one, it gave no valid answer, or the message is `unread`.
 
-    The first message of a piece has the `tokens` that it cost.
+    The first message of a piece has the `tokens` that it cost. `partly`: a sentence was dropped that may be true.
+    `seen_by`: all pieces that have seen the message, if there is another than `piece`.
     """
 
     TYPE: ClassVar[str] = "message.message-read.v1"
     piece: str | None = None
     tokens: int = 0
+    partly: bool = False
+    unread: bool = False
+    seen_by: list[str] | None = None
 
 
 class MessageWithdrawn(Payload):
@@ -175,10 +180,27 @@ class MessageErased(ranges.Erased):
 
 
 class Status(NamedTuple):
-    """What later facts say about a message. The state has it only for messages that have such facts."""
+    """What later facts say about a message. The state has it only for messages that have such facts.
+
+    `seen_by` has the pieces that have seen the message, each with the version of the fact that said so.
+    """
 
     withdrawn: bool = False
     piece: str = ""
+    partly: bool = False
+    seen_by: Mapping[str, int] = MappingProxyType({})
+
+    def pack(self) -> str:
+        """Return the status as the state keeps it."""
+        pieces = (f"{piece}@{version}" for piece, version in self.seen_by.items())
+        return " ".join([f"{self.withdrawn:d}{self.partly:d}{self.piece}", *pieces])
+
+    @classmethod
+    def unpack(cls, packed: str) -> Status:
+        """Return the status that `pack` has made a text of."""
+        head, *pieces = packed.split(" ")
+        seen_by = {piece: int(version) for piece, _, version in (entry.rpartition("@") for entry in pieces)}
+        return cls(head[0] == "1", head[2:], head[1] == "1", seen_by)
 
 
 def evolve(seen: StateReader, state: GroupState | None, fact: Fact, delta: Delta) -> GroupState | Ended:
@@ -206,19 +228,21 @@ def evolve(seen: StateReader, state: GroupState | None, fact: Fact, delta: Delta
                 delta.keys[state.name] = None
             return Ended()
         case change:
-            withdrawn, piece = read_status(seen, fact.subject) or Status()
+            status = read_status(seen, fact.subject) or Status()
             if isinstance(change, MessageRead):
-                piece = change.piece or ""
+                pieces = change.seen_by or filter(None, [change.piece])
+                seen_by = {piece: status.seen_by.get(piece, fact.version) for piece in pieces}
+                status = status._replace(piece=change.piece or "", partly=change.partly, seen_by=seen_by)
             else:
-                withdrawn = isinstance(change, MessageWithdrawn)
-            delta.keys[status_mark(seen, fact.subject)] = f"{withdrawn:d}{piece}"
+                status = status._replace(withdrawn=isinstance(change, MessageWithdrawn))
+            delta.keys[status_mark(seen, fact.subject)] = status.pack()
             return state
 
 
 def read_status(seen: StateReader, subject: str) -> Status | None:
     """Return a message's status; None if its only fact is the one that added it."""
     packed = seen.key(status_mark(seen, subject))
-    return None if packed is None else Status(packed[0] == "1", packed[1:])
+    return None if packed is None else Status.unpack(packed)
 
 
 def status_mark(seen: StateReader, subject: str) -> bytes:

@@ -79,8 +79,7 @@ def restore(seen: StateReader, case: DecisionContext, command: RestoreMemory) ->
         return refusal
     if holder := memory.find_by_key(seen, state.key, case.at):
         return key_taken(holder)
-    members = lineage.read_members(seen, state.lineage).values()
-    kept = any(other.ordinal > state.ordinal and other.retired != "undone" for other in members)
+    kept = lineage.has_successor(lineage.read_members(seen, state.lineage), name)
     restored = MemoryRestored(**nonempty(kept=kept, expires=state.expires > case.at and to_text(state.expires)))
     settled = lineage.settle_lineages(seen, {name: memory.apply_change(state, restored)})
     return [Draft(name, own_id(name), restored), *settled]

@@ -75,7 +75,8 @@ class MemoryState(NamedTuple):
 
     `retired`: why, if it is; `successor`: the id of what replaced it; `expires`: when (µs), or 0. A learned memory has
     a `piece`, a `lineage`, and `sources`: the marks of both and of its conversation. Learning does not replace one that
-    a caller has `edited`, or `kept` beside its successor.
+    a caller has `edited`, or `kept` beside its successor. It is `known` since its messages were said (µs), and `late`
+    if a member of its lineage is from later ones. `repeats` is the id of the first member that said the same.
     """
 
     owner: bytes = b""
@@ -90,6 +91,9 @@ class MemoryState(NamedTuple):
     sources: tuple[bytes, ...] = ()
     edited: bool = False
     kept: bool = False
+    known: int = 0
+    late: bool = False
+    repeats: str = ""
 
     def is_current(self, at: int) -> bool:
         """Tell whether the memory is neither retired nor expired at a time (µs)."""
@@ -123,6 +127,13 @@ class PolicyState(NamedTuple):
     usage_log_days: int | None = None
 
 
+class BudgetState(NamedTuple):
+    """The tokens that a tenant's learning has cost on the latest day on which it cost any."""
+
+    day: int = 0
+    total: int = 0
+
+
 class AccessState(NamedTuple):
     """The ids of a tenant's valid credentials."""
 
@@ -145,7 +156,16 @@ class Ended:
 
 
 Body = (
-    SpaceState | SessionState | MemoryState | GroupState | OwnerState | PolicyState | AccessState | Ended | PersonState
+    SpaceState
+    | SessionState
+    | MemoryState
+    | GroupState
+    | OwnerState
+    | PolicyState
+    | AccessState
+    | Ended
+    | PersonState
+    | BudgetState
 )
 
 

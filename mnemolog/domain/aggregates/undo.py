@@ -10,7 +10,7 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Discriminator, Field, Tag
 
-from mnemolog.domain.aggregates import lineage, memory, message
+from mnemolog.domain.aggregates import lineage, memory, message, readings
 from mnemolog.domain.aggregates.memory import MemoryRestored, MemoryRetired, MemoryUpdated, SeenVersion
 from mnemolog.domain.aggregates.retirement import key_taken
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, GroupState, MemoryState, StateReader
@@ -103,7 +103,18 @@ def undo(seen: StateReader, case: DecisionContext, command: Undo) -> Decision:
     for name in changed:
         if holder := _find_rival(seen, case, changed, name):
             return key_taken(holder)
-    return [*drafts, *lineage.settle_lineages(seen, changed)]
+    return [*drafts, *lineage.settle_lineages(seen, changed), *_unread_others(seen, case, drafts)]
+
+
+def _unread_others(seen: StateReader, case: DecisionContext, drafts: list[Draft]) -> list[Draft]:
+    """Return the facts that make messages unread which were read together with a withdrawn one."""
+    withdrawn: dict[str, list[str]] = {}
+    for draft in drafts:
+        if isinstance(draft.payload, message.MessageWithdrawn):
+            withdrawn.setdefault(draft.stream, []).append(message.message_of(draft.subject))
+    return [
+        fact for group, ids in withdrawn.items() for fact in readings.unread_after_withdrawal(seen, case, group, ids)
+    ]
 
 
 def make_payload(step: SetText | SetStanding, state: MemoryState, undo_id: str) -> Payload:

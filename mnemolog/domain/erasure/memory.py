@@ -64,7 +64,7 @@ def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) 
         return memory.reject_missing()
     if memory.live(seen, name) is None:
         return [erase_first(seen, case, name, ranges.get_erase_limit(target))[0]]
-    if target.cutoff is None or found.body.retired in {"", "replaced"}:
+    if target.cutoff is None or found.body.retired in {"", *memory.SUPERSEDED}:
         return ranges.not_hidden()
     return ranges.reject_within_grace(case, target, found.head.last) or purge(seen, case, name)
 

@@ -1,14 +1,14 @@
 """Erase messages, and in the same decision the memories that were learned from them.
 
-A model may have put anything that it saw into any sentence. So a message takes along all memories of its piece, not
-only those that cite it.
+A model may have put anything that it saw into any sentence. So a message takes along the memories of all pieces that
+have seen it, not only those that cite it. The other messages of these pieces become unread.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mnemolog.domain.aggregates import memory, message
+from mnemolog.domain.aggregates import memory, message, readings
 from mnemolog.domain.aggregates.message import DeleteConversation, DeleteMessage, MessageErased
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, GroupState, StateReader, Written
 from mnemolog.domain.erasure import ranges
@@ -25,7 +25,7 @@ def delete(seen: StateReader, case: DecisionContext, command: DeleteMessage) -> 
 
 
 def purge(seen: StateReader, case: DecisionContext, identifier: str, *, alone: bool = False) -> Decision:
-    """Erase a message, and unless `alone` the memories of its piece."""
+    """Erase a message, and unless `alone` the memories of the pieces that have seen it."""
     found = message.find_visible_message(seen, case, identifier)
     if found is None:
         return message.reject_missing()
@@ -34,8 +34,8 @@ def purge(seen: StateReader, case: DecisionContext, identifier: str, *, alone: b
     erased = erase_messages(seen, case, name, [written] if status else [[fact] for fact in written])
     if alone or status is None:
         return [erased]
-    learned = _find_learned(seen, memory.piece_mark(seen, status.piece))
-    return [erased, *purge_many(seen, case, learned, _MEMORY_FACTS, with_source=True)]
+    learned = purge_many(seen, case, readings.find_learned(seen, status.seen_by), _MEMORY_FACTS, with_source=True)
+    return [erased, *learned, *readings.unread_after_erasure(seen, case, name, identifier)]
 
 
 def delete_conversation(seen: StateReader, case: DecisionContext, command: DeleteConversation) -> Decision:

@@ -27,6 +27,8 @@ class LearnedRow(TypedDict):
     cites: list[str]
     model: str
     lineage: str
+    repeats: NotRequired[str]
+    late: NotRequired[bool]
 
 
 class MemoryRow(TypedDict):
@@ -83,7 +85,8 @@ class GivenRow(TypedDict):
 class MessageRow(TypedDict):
     """A message. `said`: when it was said, if it was imported from another system. `name`: its speaker.
 
-    `piece`: the one in which a model has read it; None if that failed. `learn`: it is for the learning worker. `undo`:
+    `piece`: the one in which a model has read it; None if that failed, or if it is `unread` again. `partly`: it may be
+    read once more. `seen_by`: see `list_pieces`. `learn`: it is for the learning worker. `undo`:
     the last one that withdrew or reinstated it.
     """
 
@@ -101,10 +104,18 @@ class MessageRow(TypedDict):
     title: NotRequired[str]
     given: NotRequired[list[GivenRow]]
     piece: NotRequired[str | None]
+    unread: NotRequired[bool]
+    partly: NotRequired[bool]
+    seen_by: NotRequired[list[str]]
     learn: NotRequired[bool]
     learner: NotRequired[str]
     withdrawn: NotRequired[bool]
     undo: NotRequired[str]
+
+
+def list_pieces(message: MessageRow) -> Sequence[str]:
+    """Return the pieces that have seen a message. Their memories go when it is erased or withdrawn."""
+    return message.get("seen_by") or [*filter(None, [message.get("piece")])]
 
 
 class SpaceRow(TypedDict):

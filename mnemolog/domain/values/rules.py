@@ -19,7 +19,7 @@ COMMAND_LIMIT = 4 << 20
 WORK_LIMIT = 1_000
 ERASE_LIMIT = 500
 EVERY_TENANT = "*"
-_CAME_LATER = frozenset({"signers", "authorities", "unique_ids", "learning"})
+_CAME_LATER = frozenset({"signers", "authorities", "unique_ids", "learning", "relearning"})
 
 
 @dataclass(frozen=True)
@@ -30,6 +30,8 @@ class Rules:
     whose commands must be signed, or `*` for all. `authorities`: the public keys (hex) whose grants are valid.
     `unique_ids`: a command is refused if its new id already exists; older logs contain such facts.
     `learning`: new messages are marked for the worker that learns from idle conversations.
+    `relearning`: messages become unread when their memories go with another message, and learned memories follow one
+    another by the time of their messages; older logs were decided without it.
     """
 
     never_allowed: bool = False
@@ -42,6 +44,7 @@ class Rules:
     authorities: tuple[str, ...] = ()
     unique_ids: bool = True
     learning: bool = False
+    relearning: bool = True
 
     @cached_property
     def hash(self) -> str:

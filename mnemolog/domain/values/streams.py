@@ -6,10 +6,12 @@ A tenant may be `provider/subscriber`. Kinds and ids contain no slash, so a name
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Literal
+from typing import Literal, get_args
 
 StreamKind = Literal["space", "session", "memory", "group", "owner", "person"]
-Single = Literal["policy", "access"]
+Single = Literal["policy", "access", "budget"]
+SINGLETONS = frozenset(get_args(Single))
+"""The kinds of which a tenant has one stream. They name no person, and are never erased."""
 
 
 def stream(tenant: str, kind: StreamKind, identifier: str) -> str:
@@ -26,13 +28,13 @@ def name_singleton(tenant: str, kind: Single) -> str:
 def kind_of(name: str) -> str:
     """Return a stream's kind."""
     head, _, last = name.rpartition("/")
-    return last if last in {"policy", "access"} else head.rpartition("/")[2]
+    return last if last in SINGLETONS else head.rpartition("/")[2]
 
 
 def tenant_of(name: str) -> str:
     """Return the tenant that a stream belongs to."""
     head, _, last = name.rpartition("/")
-    return head if last in {"policy", "access"} else head.rpartition("/")[0]
+    return head if last in SINGLETONS else head.rpartition("/")[0]
 
 
 def own_id(name: str) -> str:

@@ -19,7 +19,17 @@ from typing import Any
 from starlette.responses import Response
 
 from mnemolog.domain import cloud_event
-from mnemolog.domain.aggregates import learning, memory, message, policy, retirement, session_commands, space, undo
+from mnemolog.domain.aggregates import (
+    budget,
+    learning,
+    memory,
+    message,
+    policy,
+    retirement,
+    session_commands,
+    space,
+    undo,
+)
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.queries import PublishResult
@@ -34,7 +44,7 @@ from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.errors import Failure, ServiceError, invalid
 
-_INTERNAL = (learning.Learn, retirement.RetireExpired, undo.Undo)
+_INTERNAL = (budget.SpendTokens, learning.Learn, retirement.RetireExpired, undo.Undo)
 """Commands that only the server itself makes."""
 _BODY = COMMAND_LIMIT + (64 << 10)
 _WAIT = re.compile(r'(?:^|[,;\s])wait(?:\s*=\s*"?([0-9]{1,6})"?)?\s*(?=$|[,;])', re.IGNORECASE)

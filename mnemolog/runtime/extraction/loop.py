@@ -32,10 +32,11 @@ def build_learner(
     settings: Settings, propose: Propose, store: Store, partitions: int, search: Search, mode: Mode = "both"
 ) -> Learner:
     """Return a learner for the event loop that `search` belongs to. `mode` is how it finds similar memories."""
+    bus = CommandBus(propose, secrets.token_bytes)
     return Learner(
         reader=open_reader(settings),
-        budget=TokenBudget(Provenance(store, partitions), now, settings.learn_tokens),
-        bus=CommandBus(propose, secrets.token_bytes),
+        budget=TokenBudget(Provenance(store, partitions), bus, now, settings.learn_tokens),
+        bus=bus,
         queries=StoreQueries(store, partitions),
         search=search,
         mode=mode,

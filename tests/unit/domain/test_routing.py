@@ -48,6 +48,7 @@ from tests.wishes import (
     revoke_key,
     revoke_token,
     set_retention,
+    spend_tokens,
     undo,
     update_events,
     update_memory,
@@ -77,6 +78,7 @@ BY_TENANT: list[Command] = [
     create_key(),
     revoke_key(),
     erase_person(),
+    spend_tokens(),
 ]
 BY_ID: list[Command] = [
     update_memory(AT_7, content="x"),

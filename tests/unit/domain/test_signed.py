@@ -177,7 +177,10 @@ def test_who_must_sign(signers: tuple[str, ...], tenant: str, must: bool) -> Non
 
 def test_rules_without_what_came_later_keep_their_hash() -> None:
     """The hash in every fact that was written before there were signatures; each member that is used changes it."""
-    assert Rules(unique_ids=False).hash == "263ded3ac22f88ce041468aa22e9485d1b6424ab8117c09ef4604dfaa55b5927"
+    assert (
+        Rules(unique_ids=False, relearning=False).hash
+        == "263ded3ac22f88ce041468aa22e9485d1b6424ab8117c09ef4604dfaa55b5927"
+    )
     several = [Rules(), Rules(signers=("a",)), Rules(signers=("b",)), Rules(authorities=("a",)), REQUIRED]
     assert len({rules.hash for rules in several}) == len(several)
 

@@ -98,7 +98,7 @@ def test_there_is_a_method_for_every_command_of_an_agent() -> None:
     p.set_retention(memory_days=None)
     p.complete_extraction(**IN_SESSION)
     said = [wish.command.TYPE for wish in transport.wishes]
-    others = ("access.", "erasure.", "owner.", "person.", "retention.", "session.execute-strategy.")
+    others = ("access.", "budget.", "erasure.", "owner.", "person.", "retention.", "session.execute-strategy.")
     others += ("memory.put-memory.", "message.add-messages.", "message.delete-conversation.")  # `Memory` has these
     others += ("memory.retire-memory.", "memory.restore-memory.", "message.learn.")
     assert said == [kind for kind in COMMANDS if not kind.startswith(others)]

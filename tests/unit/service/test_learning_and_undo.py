@@ -148,7 +148,9 @@ def test_the_tokens_of_a_day_are_limited_across_restarts_and_erasures(call, lear
     ports, time = parts.services.ports, now()
     learn("I like tea.")
     monkeypatch.setattr(
-        parts.services.learning.learner, "budget", TokenBudget(ports.provenance, lambda: time, 2 * models.TOKENS)
+        parts.services.learning.learner,
+        "budget",
+        TokenBudget(ports.provenance, ports.bus, lambda: time, 2 * models.TOKENS),
     )
     learn("My cat is old.")
     call("conversations.delete", name="chat", user="ann")

@@ -7,7 +7,7 @@ from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryErased, MemoryR
 from mnemolog.domain.aggregates.message import MessageErased, MessageRead, message_of
 from mnemolog.domain.erasure.ranges import Erase, EraseRange
 from mnemolog.domain.values.outcomes import Reason
-from mnemolog.domain.values.rules import WORK_LIMIT
+from mnemolog.domain.values.rules import WORK_LIMIT, Rules
 from mnemolog.domain.values.times import DAY, to_text
 from tests import wishes
 from tests.given import NOON, given
@@ -79,6 +79,63 @@ def test_retention_and_a_list_of_erasures_leave_what_was_learned_until_the_conve
     assert story.only(MessageErased).ended
     story.when(wishes.delete_conversation()).then(MemoryErased)
     story.when(wishes.delete_conversation()).refused(Reason.NOT_FOUND)
+
+
+def list_unread(story):
+    return [message_of(fact.subject) for fact in story.facts if getattr(fact.payload, "unread", False)]
+
+
+@pytest.mark.parametrize(
+    "take_back",
+    [
+        wishes.delete_message,
+        lambda message: wishes.erase("message", message),
+        lambda message: wishes.undo({"message": message, "withdrawn": True}),
+    ],
+)
+def test_the_other_messages_of_a_piece_become_unread_when_its_memories_go(take_back):
+    story = given()
+    first, second, third, fourth = say(story, 4)
+    story.when(wishes.learn([first, second], "one"))
+    story.when(wishes.learn([third, fourth], "two", context=[second]))
+    taken = story.when(take_back(second), key="K").facts
+    assert list_unread(story) == [first, third, fourth]
+    story.when(take_back(second), key="K").repeated(taken)
+    assert story.when(wishes.learn([first, third, fourth], "three")).facts[0].payload.learned.piece != first
+    story.when(wishes.learn([first], "four")).refused(Reason.VERSION_MISMATCH)
+
+
+def test_a_message_takes_the_memories_of_every_piece_that_has_seen_it():
+    story = given()
+    first, second, third = say(story, 3)
+    learned = [story.when(wishes.learn([first], "one", partly=True)).facts[0]]
+    learned.append(story.when(wishes.learn([second], "two", context=[first])).facts[0])
+    learned.append(story.when(wishes.learn([first], "three")).facts[0])
+    story.when(wishes.learn([third], "four", context=[second]))
+    erased = [fact for fact in story.when(wishes.delete_message(first)).facts if isinstance(fact.payload, MemoryErased)]
+    assert [fact.subject for fact in erased] == [fact.subject for fact in learned]
+
+
+@pytest.mark.parametrize("remove", [wishes.delete_memory, wishes.retire_memory])
+def test_a_memory_that_its_person_has_removed_makes_nothing_unread(remove):
+    story = given()
+    messages = say(story, 2)
+    story.when(remove(story.when(wishes.learn(messages, "text")).facts[0].subject))
+    assert story.when(wishes.delete_message(messages[1])).facts
+    story.when(wishes.learn(messages[:1], "text")).refused(Reason.VERSION_MISMATCH)
+
+
+def test_older_rules_make_nothing_unread():
+    story = given(rules=Rules(relearning=False))
+    messages = say(story, 2)
+    story.when(wishes.learn(messages, "text"))
+    story.when(wishes.delete_message(messages[1])).then(MessageErased, MemoryErased)
+
+
+def test_the_tokens_of_a_day_add_up():
+    story = given(wishes.spend_tokens(5))
+    assert story.when(wishes.spend_tokens(7)).facts[0].payload.total == 12
+    assert story.when(wishes.spend_tokens(7), at=NOON + DAY).facts[0].payload.total == 7
 
 
 def test_a_long_conversation_is_erased_in_bounded_steps():

@@ -9,7 +9,13 @@ import { formatShownTime, route, saveRoute } from "../frame/frame.js";
 import { selectEntries } from "../people/owner.js";
 import { showMemory } from "./details.js";
 
-export const RETIRED = { replaced: "replaced", removed: "retired", undone: "undone", expired: "expired" };
+export const RETIRED = {
+  replaced: "replaced",
+  repeated: "repeated later",
+  removed: "retired",
+  undone: "undone",
+  expired: "expired",
+};
 const DEFAULT_LIMIT = 10;
 const MAX_LIMIT = 100;
 

@@ -17,6 +17,6 @@ pytestmark = pytest.mark.unit
 def test_a_line_says_what_held_when_it_was_printed(tmp_path: Path) -> None:
     """Also one of a release that knew less: what it does not name did not hold then."""
     file, held = tmp_path / "former.jsonl", Rules(grace=60, signers=("acme",))
-    older = line_of(held).replace(', "unique_ids": true', "")
+    older = line_of(held).replace(', "unique_ids": true', "").replace(', "relearning": true', "")
     file.write_text(line_of(held) + older)
-    assert former_rules(Settings(former_rules=str(file))) == [held, replace(held, unique_ids=False)]
+    assert former_rules(Settings(former_rules=str(file))) == [held, replace(held, unique_ids=False, relearning=False)]

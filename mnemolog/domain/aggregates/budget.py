@@ -1,0 +1,61 @@
+"""The tokens that a tenant's learning has cost in a day (UTC).
+
+The sum has a stream of its own, which names no person. So erasing what was learned does not give the tokens back.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar
+
+from pydantic import Field
+
+from mnemolog.domain.aggregates.policy import Tenant
+from mnemolog.domain.aggregates.state import BudgetState, Decision, DecisionContext, Delta, Draft, StateReader
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.schema import Command, Part, Payload
+from mnemolog.domain.values.streams import name_singleton
+from mnemolog.domain.values.times import DAY
+
+_MOST_TOKENS = 2**53 - 1
+
+
+class Cost(Part):
+    """What a language model has charged."""
+
+    tokens: Annotated[int, Field(ge=1, le=_MOST_TOKENS)]
+
+
+class SpendTokens(Command):
+    """Add to the tokens that learning has cost today. Proposed by whoever has asked the model."""
+
+    TYPE: ClassVar[str] = "budget.spend-tokens.v1"
+    target: Tenant
+    parts: Annotated[tuple[Cost], Field(strict=False)]
+
+
+class TokensSpent(Payload):
+    """Learning has cost `tokens`, and with them `total` on this `day`, which is counted from 1970."""
+
+    TYPE: ClassVar[str] = "budget.tokens-spent.v1"
+    tokens: int
+    day: int
+    total: int
+
+
+def evolve(seen: StateReader, state: BudgetState | None, fact: Fact, delta: Delta) -> BudgetState:
+    """Return the budget after one more fact."""
+    del seen, delta
+    spent = fact.payload
+    return BudgetState(spent.day, spent.total) if isinstance(spent, TokensSpent) else state or BudgetState()
+
+
+def spend(seen: StateReader, case: DecisionContext, command: SpendTokens) -> Decision:
+    """Add the tokens to today's. It is never refused, because they are spent already."""
+    name = name_singleton(case.tenant, "budget")
+    found = seen.stream(name)
+    day = case.at // DAY
+    before = found.body.total if found and isinstance(found.body, BudgetState) and found.body.day == day else 0
+    tokens = command.parts[0].tokens
+    return [
+        Draft(name, "budget", TokensSpent(tokens=tokens, day=day, total=min(before + tokens, _MOST_TOKENS)), part=0)
+    ]

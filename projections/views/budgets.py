@@ -1,0 +1,17 @@
+"""The view of what learning has cost: one row for each tenant, with its latest day."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.domain.aggregates.budget import TokensSpent
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.view_ops import Op, Put
+from mnemolog.projections.views import keys
+
+
+def view(fact: Fact) -> Sequence[Op]:
+    """Return what a fact of a budget's stream changes."""
+    if not isinstance(fact.payload, TokensSpent):
+        return []
+    return [Put(keys.budget(fact.tenant), {"day": fact.payload.day, "total": fact.payload.total})]
