@@ -10,33 +10,41 @@ from __future__ import annotations
 import ipaddress
 import ssl
 from contextlib import suppress
-from functools import cache
-from importlib import metadata
 from typing import Any
 from urllib.request import getproxies, proxy_bypass
 
 import httpx2
 
+from mnemolog.version import __version__
+
 DISCONNECTED = (httpx2.RemoteProtocolError, httpx2.ReadError, httpx2.WriteError)
 """What a request raises if the server closes an idle connection just as it is reused."""
 
 
-def create_client(url: str, *, timeout: float, verify: ssl.SSLContext | None = None) -> httpx2.Client:
-    """Return a client for requests to the host of `url`. `timeout` holds for connecting, and each read or write."""
-    return httpx2.Client(**_build_options(url, timeout, verify))
+def create_client(
+    url: str, *, timeout: float, verify: ssl.SSLContext | None = None, proxies: bool = True
+) -> httpx2.Client:
+    """Return a client for requests to the host of `url`. Without `proxies` it always connects directly.
+
+    `timeout` holds for connecting, and for each read or write.
+    """
+    return httpx2.Client(**_build_options(url, timeout, verify, proxies=proxies))
 
 
 def create_async_client(
     url: str, *, timeout: float, verify: ssl.SSLContext | None = None, proxies: bool = True
 ) -> httpx2.AsyncClient:
-    """Return the same as `create_client`, for one event loop. Without `proxies` it always connects directly."""
-    return httpx2.AsyncClient(**_build_options(url, timeout, verify) | ({} if proxies else {"proxy": None}))
+    """Return the same as `create_client`, for one event loop."""
+    return httpx2.AsyncClient(**_build_options(url, timeout, verify, proxies=proxies))
 
 
 def create_ssl_context(url: str) -> ssl.SSLContext:
-    """Return the default context. Loading the authorities is slow, so that for plain HTTP trusts nobody."""
+    """Return the library's default context, which asks the keychain on macOS and Windows.
+
+    Loading the authorities is slow, so the context for plain HTTP trusts nobody.
+    """
     secure = url.lower().startswith("https:")
-    return ssl.create_default_context() if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    return httpx2.create_ssl_context() if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
 
 def parse_server_url(url: str) -> httpx2.URL:
@@ -56,19 +64,24 @@ async def read_body(response: httpx2.Response, limit: int) -> bytes:
     body = bytearray()
     async for chunk in response.aiter_bytes():
         body += chunk
-        if len(body) > limit:
-            message = f"the answer is larger than it may be, {limit:,} bytes"
-            raise ValueError(message)
+        check_size(body, limit)
     return bytes(body)
 
 
-def _build_options(url: str, timeout: float, verify: ssl.SSLContext | None) -> dict[str, Any]:
+def check_size(body: bytearray, limit: int) -> None:
+    """Raise ValueError if a response has more than `limit` bytes so far."""
+    if len(body) > limit:
+        message = f"the answer is larger than it may be, {limit:,} bytes"
+        raise ValueError(message)
+
+
+def _build_options(url: str, timeout: float, verify: ssl.SSLContext | None, *, proxies: bool) -> dict[str, Any]:
     return {
-        "headers": {"user-agent": _get_user_agent()},
+        "headers": {"user-agent": f"mnemolog/{__version__}"},
         "limits": httpx2.Limits(max_connections=None, max_keepalive_connections=100),
         "timeout": timeout,
         "trust_env": False,
-        "proxy": _find_proxy(httpx2.URL(url)),
+        "proxy": _find_proxy(httpx2.URL(url)) if proxies else None,
         "verify": verify or create_ssl_context(url),
     }
 
@@ -84,11 +97,3 @@ def _find_proxy(url: httpx2.URL) -> str | None:
             if ipaddress.ip_address(url.host) in ipaddress.ip_network(network.strip(), strict=False):
                 return None
     return proxy if "://" in proxy else f"http://{proxy}"
-
-
-@cache
-def _get_user_agent() -> str:
-    try:
-        return f"mnemolog/{metadata.version('mnemolog')}"
-    except metadata.PackageNotFoundError:
-        return "mnemolog"

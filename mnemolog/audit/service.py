@@ -32,7 +32,7 @@ from mnemolog.audit.verification.stores import Project
 from mnemolog.domain.ports.audit import AuditQuestion, Earlier, InvalidQuestion, OnProgress, ignore_progress
 from mnemolog.domain.ports.queries import MemoryRow, is_current
 from mnemolog.domain.ports.search import PastMemory, PastMoment
-from mnemolog.domain.ports.storage import Embedder, Scope, embedded_part, meets_threshold
+from mnemolog.domain.ports.storage import Embedder, QueryText, Scope, embedded_part, meets_threshold
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.schema import Json
@@ -231,7 +231,7 @@ class LogAudits:
 
     def _rank(self, query: str, memories: Sequence[PastRow], vectors: _VectorsByKey) -> list[tuple[float, PastRow]]:
         """Return the memories with their similarity, best first; of equal ones the query's own text, then by id."""
-        (wanted,) = self._embedder.embed([query])
+        (wanted,) = self._embedder.embed([QueryText(query)])
         hits = [(_compute_similarity(wanted, vectors[row.key]), row) for row in memories]
         return sorted(hits, key=lambda hit: (-hit[0], hit[1].fields["content"] != query, str(hit[1].fields["id"])))
 

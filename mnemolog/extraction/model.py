@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class ModelUnavailable(MnemologError):
-    """The endpoint gave no answer. `counts`: it may have worked on the request, or may never accept it."""
+    """The endpoint gave no answer. `counts`: it answers a harmless question, so it may never answer this one."""
 
     def __init__(self, reason: str, *, counts: bool = False, retry_after: float = 0.0) -> None:
         super().__init__(reason)
@@ -36,8 +36,15 @@ class WindowExceeded(InvalidAnswer):
     """The prompt is longer than the model's window."""
 
 
+class TextRefused(InvalidAnswer):
+    """The endpoint refuses this question, for instance by a guardrail, and answers a harmless one."""
+
+
 class Prompt(NamedTuple):
-    """Instructions, examples as pairs of question and answer, the question, and the JSON schema of the answer."""
+    """Instructions, examples as pairs of question and answer, the question, and the JSON schema of the answer.
+
+    The first example also serves as the harmless question.
+    """
 
     instructions: str
     examples: Sequence[tuple[str, str]]
@@ -73,7 +80,7 @@ class Reader:
         for attempt in range(ATTEMPTS):
             try:
                 return _find_json(await self.endpoint.complete(self.model, prompt, meter, vary=attempt > 0), parse)
-            except WindowExceeded:
+            except (WindowExceeded, TextRefused):
                 raise
             except InvalidAnswer as error:
                 last = error

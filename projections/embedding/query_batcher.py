@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
-from mnemolog.domain.ports.storage import Embedder, embedded_part
+from mnemolog.domain.ports.storage import Embedder, QueryText, embedded_part
 from mnemolog.projections.embedding.encoding import Encoding, encode
 
 _AT_ONCE = 2
@@ -61,7 +61,7 @@ class QueryBatcher:
 
     async def _embed_batch(self, taken: Sequence[_PendingQuery]) -> None:
         """Embed a batch. If that fails, try its queries one by one."""
-        texts = [one.text for one in taken]
+        texts = [QueryText(query.text) for query in taken]
         try:
             encodings = await asyncio.get_running_loop().run_in_executor(self._threads, encode, self._embedder, texts)
         except Exception as error:  # noqa: BLE001 -- raised to the caller

@@ -58,6 +58,10 @@ BEAM = 256
 """Candidates in a search of the server's index. With its default, queries far from all data find two thirds."""
 _COUNTED_SECONDS = 60.0
 _SCOPES = 10_000
+_REQUEST_BYTES = 8 << 20
+"""A quarter of what a Qdrant server accepts by default."""
+_NUMBER_BYTES = 24
+_PAYLOAD_BYTES = 2_000
 
 
 class QdrantVectors:
@@ -109,19 +113,20 @@ class QdrantVectors:
         checkpoint.
         """
         latest = newest(points, self._collection.dimension)
-        writes = [self._make_removal(gone)] if gone else []
         by_version = sorted(latest.values(), key=lambda each: each[0].version)
-        writes += [
-            _upsert(version, list(group)) for version, group in groupby(by_version, lambda each: each[0].version)
-        ]
+        point_bytes = self._collection.dimension * _NUMBER_BYTES + _PAYLOAD_BYTES
+        most = max(_REQUEST_BYTES // point_bytes, 1)
         if partition not in self._seen:
             await self.checkpoint(partition)
         try:
             if not self._ensured:
                 await ensure(self._client, self._collection)
                 self._ensured = True
-            if writes:
-                await self._write(writes)
+            for start in range(0, len(gone), most):
+                await self._write([self._make_removal(gone[start : start + most])])
+            for start in range(0, len(by_version), most):
+                groups = groupby(by_version[start : start + most], lambda each: each[0].version)
+                await self._write([_upsert(version, list(group)) for version, group in groups])
             await self._write([self._mark(partition, checkpoint)])
             await self._sweep()
         except CollectionMissing:

@@ -226,15 +226,17 @@ class Indexer:
                     self._looked = end
                 return
             texts, gone = changes(records)
+            if gone:  # Removals come first, as embedding may wait for an endpoint.
+                await self._vectors.apply(self._partition, (), sorted(gone), self._stored)
+                self._gone |= gone
             short = {one: said for one, said in texts.items() if len(said[-1]) <= _SHORT}
             wanted = [one for one in await self._attach_scopes(short) if not self._is_ahead(one)] if short else []
             points = await self._embed_texts(_take_few_per_owner(wanted))
             if points is None:
                 return
-            if points or gone:
-                await self._vectors.apply(self._partition, points, sorted(gone), self._stored)
+            if points:
+                await self._vectors.apply(self._partition, points, (), self._stored)
                 self._ahead |= {point.id: point for point in points}
-            self._gone |= gone
             self._looked = records[-1].offset + 1
 
     def _is_ahead(self, text: _Text) -> bool:

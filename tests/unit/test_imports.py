@@ -43,7 +43,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "mnemolog.integrations": ("mnemolog.client", "mnemolog.integrations"),
     "mnemolog.consumers": ("mnemolog.domain",),
     "mnemolog.domain": ("mnemolog.domain",),
-    "mnemolog.http_client": (),
+    "mnemolog.http_client": ("mnemolog.version",),
     "mnemolog.gateway": (
         "mnemolog.api",
         "mnemolog.version",

@@ -258,6 +258,12 @@ NOT_LOADED = "the embedding model or the vector index cannot be loaded"
 """How the reason begins why a process does not search and will not until it is started again."""
 
 
+class QueryText(str):
+    """The text of a search. Some models embed it differently from a stored text. A batch has only one of both kinds."""
+
+    __slots__ = ()
+
+
 class Embedder(Protocol):
     """Turns texts into vectors. Methods are not coroutines: they compute on the caller's thread."""
 

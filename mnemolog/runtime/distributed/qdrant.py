@@ -10,6 +10,7 @@ import asyncio
 import hashlib
 import logging
 import math
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
@@ -18,8 +19,8 @@ from functools import partial
 from qdrant_client import AsyncQdrantClient
 
 from mnemolog.domain.ports.storage import Embedder, Log, Store, Vectors
-from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.embedding.model_files import moves
+from mnemolog.domain.values.errors import Unavailable, Unready
+from mnemolog.projections.embedding.model_files import has_files, moves
 from mnemolog.projections.qdrant_index.client import Collection, connect, models_in
 from mnemolog.projections.qdrant_index.index import EXACT_UP_TO, QdrantVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
@@ -88,7 +89,8 @@ def group(settings: Settings) -> str:
 
     Each model has its own, so two indexes can be filled at once.
     """
-    return f"vectors.{hashlib.sha256(settings.model.encode()).hexdigest()[:12]}"
+    model = f"{settings.model}{settings.embed_text_prefix}{settings.embed_dimensions or ''}"
+    return f"vectors.{hashlib.sha256(model.encode()).hexdigest()[:12]}"
 
 
 # ---- a worker --------------------------------------------------------------------------------------------------------
@@ -100,25 +102,33 @@ async def open_index_work(
 ) -> AsyncIterator[Callable[[PartitionHealth], Awaitable[None]]]:
     """Provide the work of filling Qdrant: one model for all partitions of the process, on its own thread."""
     del assignment
-    embedder = await asyncio.to_thread(load_indexed, settings, await models_used(settings))
-    views, vectors = store(settings), open_vectors(settings, embedder)
+    load = partial(load_indexed, settings, await models_used(settings))
+    # Waiting mends no model's files, so their errors end the worker. An endpoint is waited for beside the other roles.
+    loaded = await asyncio.to_thread(load) if has_files(settings.model) else None
+    lazy = LazyIndex(lambda: loaded or load(), partial(open_vectors, settings))
+    ended = threading.Event()
+    DetachedThread(partial(lazy.load, lambda: not ended.is_set()), "mnemolog-model").start()
+    views = store(settings)
     threads = ThreadPoolExecutor(1, thread_name_prefix="mnemolog-embedding")
 
     async def work(condition: PartitionHealth) -> None:
         partition = condition.partition
 
         async def create_indexer() -> Indexer:
+            if not lazy.ready:
+                raise Unready(lazy.check_health().get("search", ""))
             views.expect(partition, await log.end(partition))  # or a partition without facts would seem lost
             indexed = partial(watch.record_batch, "vectors", condition)
-            return Indexer(log, views, vectors, embedder, partition, EmbeddingBudget(threads), indexed=indexed)
+            return Indexer(log, views, lazy, lazy, partition, EmbeddingBudget(threads), indexed=indexed)
 
         await index(create_indexer, views, condition, watch.metrics)
 
     try:
         yield work
     finally:
+        ended.set()
         threads.shutdown(wait=False, cancel_futures=True)
-        await vectors.close()
+        await lazy.close()
         await views.close()
 
 
@@ -130,8 +140,9 @@ async def index(
         try:
             await _follow(await begun(), views, condition, metrics)
         except Unavailable as error:
+            if condition.waiting != str(error):
+                _log.warning("partition %d: %s", condition.partition, error)
             condition.report_blocked(str(error))
-            _log.warning("partition %d: %s", condition.partition, error)
         await asyncio.sleep(_RETRY)
 
 

@@ -1,159 +1,196 @@
 """Call a language model through an endpoint with OpenAI's protocol.
 
-1. Texts are only sent to `MNEMOLOG_EXTRACT_URL`. Redirects and proxies in the environment are not followed. The URL in
-   a memory space is ignored, because anybody with a credential can set it.
-2. Endpoints differ in the options that they accept. A refused option is replaced or left out from then on.
-3. The whole response has a time limit and a size limit.
+1. Texts are only sent to `MNEMOLOG_EXTRACT_URL`. The URL in a memory space is ignored, because anybody with a
+   credential can set it.
+2. Endpoints differ in the options that they accept. A refused option is replaced or left out. Only options that have
+   given a whole answer are remembered.
+3. After a failure, a harmless question shows whether the text or the endpoint is at fault.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 import re
-import time
-from collections.abc import Mapping
-from contextlib import suppress
-from email.utils import parsedate_to_datetime
+from collections.abc import Iterator
 from http import HTTPStatus
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import httpx2
-
-from mnemolog import http_client
 from mnemolog.domain.values.schema import Json
-from mnemolog.extraction.model import InvalidAnswer, Meter, ModelUnavailable, Prompt, Reader, WindowExceeded
+from mnemolog.extraction.model import (
+    InvalidAnswer,
+    Meter,
+    ModelUnavailable,
+    Prompt,
+    Reader,
+    TextRefused,
+    WindowExceeded,
+)
+from mnemolog.runtime.model_endpoint import PATIENCE_SECONDS, ModelEndpoint, NoReply, Reply
 from mnemolog.runtime.settings.settings import Settings
 
-_LARGEST = 1 << 20
-_ANSWER_TOKENS, _THINKING_TOKENS = 1_000, 8_000
-_WAITS, _LONGEST_WAIT = 3, 30.0
-"""How often one request obeys `Retry-After`, and for how many seconds in all; beyond that, its caller waits."""
-_MODELS = 1_000
-_REASON_LENGTH, _QUOTE_LENGTH = 300, 12
-_REFUSED = frozenset({400, 413, 422, 500, 501})
-_BUSY = frozenset({429, 503, 529})
+_ANSWER_BYTES = 1 << 20
+_ANSWER_TOKENS = 1_000
+_THINKING_TOKENS = 8_000
+_SOME_THINKING_TOKENS = 4_000
+_MOST_PAUSES = 3
+_REMEMBERED_MODELS = 1_000
+_MAYBE_AN_OPTION = frozenset({400, 413, 422, 500, 501})
+_MAYBE_THE_TEXT = frozenset({400, 403, 406, 422, 451})
 _OVERFLOW = re.compile(r"context[_ ](size|length|window)|too long|too many tokens|tokens.{0,30} exceed", re.IGNORECASE)
+_BEYOND_QUOTA = re.compile(r"request too large", re.IGNORECASE)
+_LIMIT = re.compile(r"max_(completion_|output_|new_)?tokens|maxOutputTokens")
 _FORMAT = re.compile(r"response_format|json_schema|json_object|grammar|structured output", re.IGNORECASE)
 _NEXT_FORMAT = {"json_schema": "json_object", "json_object": ""}
 
 
 class _Dialect(NamedTuple):
-    """The options that a model accepts. One that `thinks` needs a longer answer."""
+    """The options that a model accepts. Without `answer_tokens`, the endpoint chooses a limit that fits its window."""
 
     format: str = "json_schema"
     temperature: bool = True
-    limit: str = "max_tokens"
-    thinks: bool = False
+    limit_name: str = "max_tokens"
+    answer_tokens: int | None = _ANSWER_TOKENS
 
-    def adapt(self, status: int, complaint: str) -> _Dialect | None:
-        """Return what to try after a refusal, or None."""
-        if self.temperature and "temperature" in complaint:
-            return self._replace(temperature=False)
-        if self.limit == "max_tokens" and self.limit in complaint:
-            return self._replace(limit="max_completion_tokens")
-        if self.format and (status < HTTPStatus.INTERNAL_SERVER_ERROR or _FORMAT.search(complaint)):
-            return self._replace(format=_NEXT_FORMAT[self.format])
-        return None
+    def adapt(self, reply: Reply) -> Iterator[_Dialect]:
+        """Yield what may be tried after a refusal, the likeliest first."""
+        if _is_too_long(reply):
+            if self.answer_tokens == _THINKING_TOKENS:  # The room for thoughts may be what does not fit.
+                yield self._replace(answer_tokens=None)
+            return
+        if reply.status not in _MAYBE_AN_OPTION:
+            return
+        if self.temperature and "temperature" in reply.text:
+            yield self._replace(temperature=False)
+        if _LIMIT.search(reply.text):
+            if self.answer_tokens == _ANSWER_TOKENS:
+                yield self._replace(limit_name="max_completion_tokens")
+            yield self._replace(answer_tokens=None if self.answer_tokens else _SOME_THINKING_TOKENS)
+        if self.format and (reply.status < HTTPStatus.INTERNAL_SERVER_ERROR or _FORMAT.search(reply.text)):
+            yield self._replace(format=_NEXT_FORMAT[self.format])
 
 
-class _Response(NamedTuple):
-    status: int
+class _Failure(NamedTuple):
+    """Why a question got no completion, while it is open who is at fault. `refused`: perhaps by a guardrail."""
+
+    reason: str
+    refused: bool = False
+
+
+class _Completion(NamedTuple):
+    """A model's text, and whether the limit of tokens has cut it."""
+
     text: str
-    retry_after: float | None
+    cut: bool
+
+    def shows_thinking(self) -> bool:
+        """Tell whether thoughts have used up the tokens. Hidden ones show only in that there is little text."""
+        return self.cut and (len(self.text) < _ANSWER_TOKENS or not self.text.lstrip().startswith("{"))
 
 
 class ChatEndpoint:
     """Implements `LanguageModel`."""
 
-    def __init__(self, url: str, key: str, wait: float) -> None:
-        base, mark, query = url.partition("?")  # Azure has its version in the query
-        self._url = f"{base.rstrip('/').removesuffix('/chat/completions')}/chat/completions{mark}{query}"
-        self._key, self._wait = key, wait
-        self._ssl = http_client.create_ssl_context(url)
+    def __init__(self, url: str, key: str, wait: float, *, proxies: bool = False) -> None:
+        self._endpoint = ModelEndpoint(
+            url,
+            "chat/completions",
+            key,
+            wait=wait,
+            wait_setting="MNEMOLOG_EXTRACT_WAIT",
+            limit_bytes=_ANSWER_BYTES,
+            proxies=proxies,
+        )
         self._dialects: dict[str, _Dialect] = {}
 
     async def complete(self, model: str, prompt: Prompt, meter: Meter, *, vary: bool) -> str:
         """Return the answer; with `vary`, not the likeliest one. Raises ModelUnavailable, InvalidAnswer."""
-        dialect = self._dialects.get(model, _Dialect())
-        while True:
-            request = _build_request(model, prompt, dialect, vary=vary)
-            response = await self._post_when_free(request, meter)
-            if response.status == HTTPStatus.OK:
-                break
-            reason, refused = self._explain(response, prompt), response.status in _REFUSED
-            if refused and (response.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE or _OVERFLOW.search(response.text)):
-                self._dialects.pop(model, None)  # the room for thoughts may be what does not fit
-                raise WindowExceeded(reason)
-            if not refused or (adapted := dialect.adapt(response.status, response.text)) is None:
-                counts = refused or response.status == HTTPStatus.GATEWAY_TIMEOUT
-                raise ModelUnavailable(reason, counts=counts, retry_after=response.retry_after or 0.0)
-            dialect = adapted
-        content, cut, thought = _read_completion(request, response.text, meter)
-        if len(self._dialects) >= _MODELS:  # any memory space may name another
-            self._dialects.clear()
-        self._dialects[model] = dialect._replace(thinks=dialect.thinks or (cut and thought))
-        if cut:
+        outcome = await self._negotiate(model, prompt, meter, vary=vary)
+        if isinstance(outcome, _Failure):
+            harmless = prompt._replace(question=prompt.examples[0][0])
+            if isinstance(await self._negotiate(model, harmless, meter, vary=False), _Failure):
+                raise ModelUnavailable(outcome.reason)
+            if outcome.refused:  # An outage may have ended just before the harmless question.
+                outcome = await self._negotiate(model, prompt, meter, vary=vary)
+        if isinstance(outcome, _Failure):
+            raise TextRefused(outcome.reason) if outcome.refused else ModelUnavailable(outcome.reason, counts=True)
+        if outcome.cut:
             message = "its answer does not end within the limit of tokens"
             raise InvalidAnswer(message)
-        return content
+        return outcome.text
 
-    async def _post_when_free(self, request: Json, meter: Meter) -> _Response:
-        response, left = await self._post(request, meter), _LONGEST_WAIT
-        for tries in range(_WAITS):
-            limited = response.status == HTTPStatus.TOO_MANY_REQUESTS
-            wait = 2.0**tries if limited and response.retry_after is None else response.retry_after
-            if response.status not in _BUSY or wait is None or wait > left:
-                break
-            await asyncio.sleep(wait)
-            response, left = await self._post(request, meter), left - wait
-        return response
+    async def _negotiate(self, model: str, prompt: Prompt, meter: Meter, *, vary: bool) -> _Completion | _Failure:
+        """Ask with other options until some are accepted. Raises WindowExceeded, ModelUnavailable."""
+        dialect = self._dialects.get(model, _Dialect())
+        tried = set()
+        while True:
+            tried.add(dialect)
+            request = _build_request(model, prompt, dialect, vary=vary)
+            try:
+                reply = await self._post_when_free(request, prompt)
+            except NoReply as error:
+                if not error.reached:
+                    raise ModelUnavailable(str(error)) from None
+                meter.tokens += _estimate_tokens(request, "") + _ANSWER_TOKENS
+                return _Failure(str(error))
+            if reply.status != HTTPStatus.OK:
+                adapted = next((other for other in dialect.adapt(reply) if other not in tried), None)
+                if adapted is None:
+                    return self._describe_refusal(reply, prompt)
+                dialect = adapted
+                continue
+            completion = _read_completion(request, reply, meter)
+            if completion is None:
+                return _Failure("it does not answer as OpenAI's protocol has it")
+            if completion.shows_thinking() and dialect.answer_tokens == _ANSWER_TOKENS:
+                dialect = dialect._replace(answer_tokens=_THINKING_TOKENS)
+                continue
+            if not completion.cut:
+                self._remember(model, dialect)
+            return completion
 
-    async def _post(self, request: Json, meter: Meter) -> _Response:
-        headers = {"authorization": f"Bearer {self._key}"} if self._key else {}
-        client = http_client.create_async_client(self._url, timeout=self._wait, verify=self._ssl, proxies=False)
-        timeout = httpx2.Timeout(self._wait, connect=self._wait / 2)  # so that the two can be told apart
-        try:
-            async with (
-                asyncio.timeout(self._wait),
-                client,
-                client.stream("POST", self._url, json=request, headers=headers, timeout=timeout) as response,
-            ):
-                body = await http_client.read_body(response, _LARGEST)
-        except (httpx2.ConnectError, httpx2.ConnectTimeout) as error:
-            reason = f"it cannot be reached ({type(error).__name__})"
-            raise ModelUnavailable(reason) from None
-        except (TimeoutError, httpx2.TimeoutException):
-            reason = f"it has not answered within {self._wait:g} s (MNEMOLOG_EXTRACT_WAIT)"
-        except (httpx2.HTTPError, ValueError) as error:
-            reason = f"its answer broke off, or is larger than 1 MiB ({type(error).__name__})"
-        else:
-            return _Response(response.status_code, body.decode(errors="replace"), _parse_retry_after(response.headers))
-        meter.tokens += _estimate_tokens(request, "") + _ANSWER_TOKENS
-        raise ModelUnavailable(reason, counts=True)
+    async def _post_when_free(self, request: Json, prompt: Prompt) -> Reply:
+        """Repeat a request while a rate limit asks for short pauses. Raises NoReply, ModelUnavailable."""
+        patience = PATIENCE_SECONDS
+        pauses = 0
+        while True:
+            reply = await self._endpoint.post_async(request)
+            pause = reply.choose_pause(pauses)
+            if pause is None or _is_too_long(reply):
+                return reply
+            if pause > patience or pauses == _MOST_PAUSES:
+                reason = self._endpoint.explain(reply, [prompt.question])
+                raise ModelUnavailable(reason, retry_after=reply.retry_after or 0.0)
+            await asyncio.sleep(pause)
+            patience -= pause
+            pauses += 1
 
-    def _explain(self, response: _Response, prompt: Prompt) -> str:
-        """Return the endpoint's reason for the log, without the parts that quote the request or the key."""
-        match _parse_json(response.text):
-            case {"error": str(text)} | {"detail": str(text)}:
-                error = {"message": text}
-            case {"error": dict(error)} | [{"error": dict(error)}] | dict(error):
-                pass
-            case _:
-                error = {}
-        secret, parts = f"{prompt.question} {self._key}", [f"it answers with the status {response.status}"]
-        for name in ("code", "type", "param", "message"):
-            text = " ".join(str(error.get(name) or "").partition("{")[0].split())[:_REASON_LENGTH]
-            quotes = any(text[at : at + _QUOTE_LENGTH] in secret for at in range(len(text) - _QUOTE_LENGTH + 1))
-            if text and text.isprintable() and not quotes and not (self._key and self._key in text):
-                parts.append(f"{name}: {text}")
-        return ", ".join(parts)
+    def _describe_refusal(self, reply: Reply, prompt: Prompt) -> _Failure:
+        """Return the failure. Raises WindowExceeded if a shorter prompt may help."""
+        reason = self._endpoint.explain(reply, [prompt.question])
+        if _is_too_long(reply):
+            raise WindowExceeded(reason)
+        return _Failure(reason, refused=reply.status in _MAYBE_THE_TEXT)
+
+    def _remember(self, model: str, dialect: _Dialect) -> None:
+        if len(self._dialects) >= _REMEMBERED_MODELS:  # Any memory space may name another.
+            self._dialects.clear()
+        self._dialects[model] = dialect
 
 
 def open_reader(settings: Settings) -> Reader:
     """Return the model that the settings name."""
-    endpoint = ChatEndpoint(settings.extract_url, settings.extract_key, settings.extract_wait)
+    endpoint = ChatEndpoint(
+        settings.extract_url, settings.extract_key, settings.extract_wait, proxies=settings.extract_proxy
+    )
     return Reader(endpoint, settings.extract_model, settings.extract_piece)
+
+
+def _is_too_long(reply: Reply) -> bool:
+    """Tell whether a request is larger than the model's window, or than a whole minute's quota."""
+    if reply.status == HTTPStatus.TOO_MANY_REQUESTS:
+        return bool(_BEYOND_QUOTA.search(reply.text))
+    overflows = reply.status in _MAYBE_AN_OPTION and bool(_OVERFLOW.search(reply.text))
+    return overflows or reply.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
 
 
 def _build_request(model: str, prompt: Prompt, dialect: _Dialect, *, vary: bool) -> Json:
@@ -163,8 +200,9 @@ def _build_request(model: str, prompt: Prompt, dialect: _Dialect, *, vary: bool)
     request: Json = {
         "model": model,
         "messages": [{"role": role, "content": text} for role, text in (*turns, ("user", prompt.question))],
-        dialect.limit: _THINKING_TOKENS if dialect.thinks else _ANSWER_TOKENS,
     }
+    if dialect.answer_tokens:
+        request[dialect.limit_name] = dialect.answer_tokens
     if dialect.temperature:
         request["temperature"] = 0.5 if vary else 0
     if dialect.format:
@@ -174,42 +212,22 @@ def _build_request(model: str, prompt: Prompt, dialect: _Dialect, *, vary: bool)
     return request
 
 
-def _read_completion(request: Json, body: str, meter: Meter) -> tuple[str, bool, bool]:
-    """Count the tokens; return the text, whether the limit has cut it, and whether the model thought first."""
-    completion = _parse_json(body)
-    match completion:
+def _read_completion(request: Json, reply: Reply, meter: Meter) -> _Completion | None:
+    """Count the tokens, and return the completion if the reply has one."""
+    match reply.body:
         case {"usage": {"total_tokens": int(tokens)}} if 0 < tokens < 1 << 32:
             meter.tokens += tokens
         case _:
-            meter.tokens += _estimate_tokens(request, body)
-    match completion:
+            meter.tokens += _estimate_tokens(request, reply.text)
+    match reply.body:
         case {"choices": [{"message": dict(message)} as choice, *_]}:
             content = message.get("content") or ""
             if isinstance(content, list):
                 content = "".join(str(part.get("text", "")) for part in content if isinstance(part, dict))
-            text = str(content)
-            # Hidden thoughts show only in that the limit is reached with little text.
-            thought = len(text) < _ANSWER_TOKENS or not text.lstrip().startswith("{")
-            return text, choice.get("finish_reason") == "length", thought
+            return _Completion(str(content), cut=choice.get("finish_reason") == "length")
         case _:
-            reason = "it does not answer as OpenAI's protocol has it"
-            raise ModelUnavailable(reason, counts=True)
+            return None
 
 
 def _estimate_tokens(request: Json, answer: str) -> int:
     return sum(len(text.encode()) for text in (answer, *(turn["content"] for turn in request["messages"]))) // 3
-
-
-def _parse_json(text: str) -> Any:
-    with suppress(ValueError, RecursionError):
-        return json.loads(text)
-    return None
-
-
-def _parse_retry_after(headers: Mapping[str, str]) -> float | None:
-    """Return the seconds to wait, at most a day; the header may also be a date."""
-    text = headers.get("retry-after", "")
-    with suppress(ValueError):
-        seconds = float(text) if text[:1].isdigit() else parsedate_to_datetime(text).timestamp() - time.time()
-        return min(max(seconds, 0.0), 86_400.0)
-    return None

@@ -161,7 +161,8 @@ class IndexThread:
 
         An index that is only behind can still answer most searches. `explain_lag` reports that.
         """
-        waiting = self.loading.failed or next((one.waiting for one in self.conditions if one.waiting), "")
+        blocked = next((condition.waiting for condition in self.conditions if condition.waiting), "")
+        waiting = self.loading.failed or self.loading.trouble or blocked
         return {"search": waiting} if waiting else {}
 
     def explain_lag(self) -> str:

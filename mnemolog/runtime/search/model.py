@@ -13,18 +13,19 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Protocol, runtime_checkable
+from typing import Protocol, cast, runtime_checkable
 
 from mnemolog.domain.ports.storage import NOT_LOADED, Embedder, Point, Scope, VectorHit, Vectors
 from mnemolog.domain.values.errors import MnemologError, Unavailable, Unready
-from mnemolog.projections.embedding.encoding import Steps, encode_in_steps
+from mnemolog.projections.embedding.encoding import Encoding, Steps, encode_in_steps
 from mnemolog.runtime.process.extras import explain_missing_module
 from mnemolog.runtime.process.setup import disable_onnx_telemetry
 from mnemolog.runtime.settings.settings import Settings
 
 _log = logging.getLogger(__name__)
 _LOOK = 0.01
-_RETRY = 1.0
+_FIRST_PAUSE_SECONDS = 0.5
+_LONGEST_PAUSE_SECONDS = 8.0
 _TOLD = f"{NOT_LOADED}; the server's log says why"
 """The message for clients. The reason is only logged, because it may name files of the server."""
 
@@ -44,7 +45,7 @@ def load_embedder(settings: Settings) -> Embedder:
     if settings.model.startswith(API_PREFIX):
         from mnemolog.runtime.search.endpoint import EndpointEmbedder
 
-        return EndpointEmbedder(settings.model, settings.embed_url, settings.embed_key)
+        return EndpointEmbedder(settings)
     disable_onnx_telemetry()
     if settings.embedder == "onnx":
         try:
@@ -172,7 +173,8 @@ class LazyIndex:
         self._embedder: Embedder | None = None
         self._vectors: Vectors | None = None
         self.failed: str | None = None
-        self._waiting = ""
+        self.trouble = ""
+        """Why the model's endpoint is still waited for."""
 
     def load(self, wanted: Callable[[], bool] = lambda: True) -> None:
         """Load both on the caller's thread. If that fails, searches report it, and writes still work.
@@ -192,14 +194,17 @@ class LazyIndex:
 
     def _load_model(self, wanted: Callable[[], bool]) -> None:
         """Load the model. Its endpoint may start later than this process, so that is waited for."""
+        pause = _FIRST_PAUSE_SECONDS
         while self._embedder is None and wanted():
             try:
                 self._embedder = self._load()
+                self.trouble = ""
             except Unready as error:
-                if self._waiting != str(error):
+                if self.trouble != str(error):
                     _log.warning("search waits: %s", error)
-                self._waiting = str(error)
-                time.sleep(_RETRY)
+                self.trouble = str(error)
+                time.sleep(pause)
+                pause = min(2 * pause, _LONGEST_PAUSE_SECONDS)
 
     def open(self) -> None:
         """Open the index. Raises Unavailable if another process has it open."""
@@ -213,7 +218,7 @@ class LazyIndex:
 
     def check_health(self) -> dict[str, str]:
         """Return why searches are not possible, for the server's health check; empty if they are."""
-        return {} if self.ready else {"search": self.failed or "the embedding model is being loaded"}
+        return {} if self.ready else {"search": self.failed or self.trouble or "the embedding model is being loaded"}
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
         """Return the vectors of texts. Raises Unready while the model is being loaded."""
@@ -274,7 +279,7 @@ class LazyIndex:
 
     def _require_model(self) -> Embedder:
         if self._embedder is None:
-            waiting = self._waiting or "the embedding model is still being loaded; try again shortly"
+            waiting = self.trouble or "the embedding model is still being loaded; try again shortly"
             raise Unready(_TOLD if self.failed else waiting)
         return self._embedder
 
@@ -322,7 +327,15 @@ class WaitingEmbedder:
     def encode_in_steps(self, texts: Sequence[str]) -> Steps:
         """Encode texts. Raises Unready if the model takes too long."""
         self._wait()
-        return (yield from self._loading.encode_in_steps(texts))
+        steps = self._loading.encode_in_steps(texts)
+        while not self._ending.is_set():
+            try:
+                next(steps)
+            except StopIteration as ended:
+                return cast("Sequence[Encoding]", ended.value)
+            yield
+        message = "the server is stopping"
+        raise Unready(message)
 
     def _wait(self) -> None:
         deadline = time.monotonic() + self._seconds

@@ -34,9 +34,10 @@ _SERVER = re.compile(r"\[[^]]+\](:\d+)?|[^\s:/]*(:\d+)?|[0-9A-Fa-f:.]+")
 """A host name, IPv4 address or bracketed IPv6 address, with or without a port; or an IPv6 address without brackets."""
 _PREFIX_OF_TOPICS = re.compile(r"[A-Za-z0-9._-]*")
 _ORIGIN = re.compile(r"\*|https?://[^\s/@?#*]+")
-_WAITS = ("write_wait", "search_wait", "oidc_pause", "extract_wait")
+_WAITS = ("write_wait", "search_wait", "oidc_pause", "extract_wait", "embed_wait")
 _YEAR_HOURS = 8_760
 _LEAST = {
+    "embed_dimensions": 0,
     "extract_piece": 1_000,
     "learn_after": 0,
     "learn_tokens": 0,
@@ -196,6 +197,9 @@ def _check_extraction(settings: Settings) -> Iterator[str]:
         yield "MNEMOLOG_EMBED_URL must be a URL like http://127.0.0.1:11434/v1"
     if settings.model.startswith("api:") and not settings.embed_url:
         yield f"MNEMOLOG_MODEL is {settings.model}, but MNEMOLOG_EMBED_URL names no server"
+    for name in ("embed_dimensions", "embed_query_prefix", "embed_text_prefix"):
+        if getattr(settings, name) and not settings.embed_url:
+            yield f"{variable(name)} is only for a model at an endpoint, but MNEMOLOG_EMBED_URL names no server"
     if settings.extract_url and not _is_url(settings.extract_url, "http", "https"):
         yield f"MNEMOLOG_EXTRACT_URL must be a URL like http://127.0.0.1:11434/v1, not {settings.extract_url!r}"
     if settings.extract_url and not settings.extract_model:

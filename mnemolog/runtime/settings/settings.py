@@ -32,12 +32,15 @@ OF_FOLDER = frozenset({"never", "command_days", "grace_days", "retention_at", "r
 """Settings that a data folder keeps: they hold for whoever opens it."""
 OF_PROGRAM = frozenset(
     {
-        *("extract_url", "extract_key", "extract_model", "extract_wait", "extract_piece"),
+        *("extract_url", "extract_key", "extract_model", "extract_wait", "extract_proxy", "extract_piece"),
         *("learn_after", "learn_replaces", "learn_tokens", "usage"),
     }
 )
 """Settings that apply to the calls of the program that names them, whoever holds the folder."""
-OF_EMBEDDING = frozenset({"model", "models", "embedder", "embed_url", "embed_key"})
+OF_EMBEDDING = frozenset(
+    {"model", "models", "embedder", "embed_url", "embed_key", "embed_wait", "embed_dimensions"}
+    | {"embed_query_prefix", "embed_text_prefix"}
+)
 """Settings of the embedding model, which all programs on a folder share."""
 
 
@@ -91,6 +94,10 @@ class Settings:
     embedder: Annotated[str, "what runs the embedding model: onnx (ONNX Runtime) or torch (PyTorch)"] = "onnx"
     embed_url: Annotated[str, "the URL that runs a model named api:NAME: OpenAI's protocol, up to /v1"] = ""
     embed_key: Annotated[str, "the API key for it, if it requires one"] = field(default="", repr=False)
+    embed_wait: Annotated[float, "seconds that an answer of that endpoint may take, also while its model loads"] = 120.0
+    embed_dimensions: Annotated[int, "the length of the vectors to ask that endpoint for; 0 leaves it to the model"] = 0
+    embed_query_prefix: Annotated[str, "what that endpoint's model wants before a query, such as `query: `"] = ""
+    embed_text_prefix: Annotated[str, "what that endpoint's model wants before a stored text, such as `passage: `"] = ""
     never: Annotated[bool, "allow lifecycle strategies with the trigger `never`"] = False
     command_days: Annotated[int, "days for which a data folder keeps decided commands"] = 7
     command_hours: Annotated[
@@ -106,6 +113,7 @@ class Settings:
     extract_key: Annotated[str, "the API key for it, if it requires one"] = field(default="", repr=False)
     extract_model: Annotated[str, "the model to ask, unless a memory space names another"] = ""
     extract_wait: Annotated[float, "seconds that an answer of that model may take"] = 120.0
+    extract_proxy: Annotated[bool, "reach that model through HTTP_PROXY or HTTPS_PROXY, like other servers"] = False
     extract_piece: Annotated[int, "bytes of text that the model reads at once; it needs 1,500 tokens more"] = 6_000
     learn_after: Annotated[int, "idle seconds after which a conversation is learned from; 0 for never"] = 0
     learn_replaces: Annotated[bool, "let the model retire learned memories that a new one outdates"] = True

@@ -3,15 +3,22 @@
 import asyncio
 import json
 import socket
+import uuid
 
 import httpx
+import numpy as np
 import pytest
 
+from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.projections.qdrant_index.client import connect, ensure
-from mnemolog.runtime.distributed.qdrant import describe_collection, open_remote_search
+from mnemolog.projections.qdrant_index.client import Collection, connect, ensure
+from mnemolog.projections.qdrant_index.index import QdrantVectors
+from mnemolog.runtime.distributed.qdrant import describe_collection, open_index_work, open_remote_search
+from mnemolog.runtime.monitoring.instrumentation import Instrumentation
+from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
+from tests.web import served
 
 pytestmark = pytest.mark.unit
 
@@ -49,3 +56,37 @@ def test_a_gateway_names_a_qdrant_that_is_down_and_stays_ready():
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         asyncio.run(run(closed.getsockname()[1]))
+
+
+def test_long_vectors_are_written_in_requests_that_a_server_accepts():
+    sizes, written = [], []
+
+    def answer(request):
+        operations = json.loads(request.content)["operations"] if request.url.path.endswith("/batch") else []
+        sizes.append(len(request.content))
+        written.extend(point["id"] for operation in operations for point in operation["upsert"]["points"])
+        return httpx.Response(200, json={"result": [{"status": "completed"}] * len(operations)})
+
+    vector = np.random.default_rng(0).normal(size=3_072)
+    points = [Point(str(uuid.UUID(int=n + 1)), n % 2, Scope("acme", "bot", "ann"), vector) for n in range(250)]
+    client = connect("http://q.invalid", transport=httpx.MockTransport(answer))
+    index = QdrantVectors(client, Collection("app", "large", len(vector)))
+    index._ensured, index._seen, index._sweep = True, {0: 0}, lambda: asyncio.sleep(0)
+    asyncio.run(index.apply(0, points, [], 9))
+    assert sum(sizes) > 8 << 20 > max(sizes)
+    assert sorted(written[:-1]) == [point.id for point in points]
+
+
+def test_a_worker_waits_for_an_embeddings_endpoint_and_names_its_reason():
+    async def run(url):
+        settings = Settings(model="api:mini", embed_url=url, qdrant=url)
+        condition = PartitionHealth(0)
+        async with open_index_work(Instrumentation(), settings, None, None) as work:
+            working = asyncio.create_task(work(condition))
+            while "try pulling it first" not in condition.waiting:
+                assert not working.done()
+                await asyncio.sleep(0.02)
+            working.cancel()
+
+    with served(lambda request: (request.said(), request.reply(b'{"error": "try pulling it first"}', 404))) as url:
+        asyncio.run(run(url))

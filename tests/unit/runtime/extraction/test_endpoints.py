@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from mnemolog.extraction.model import InvalidAnswer, Meter, ModelUnavailable, Reader
+from mnemolog.extraction.model import InvalidAnswer, Meter, ModelUnavailable, Reader, TextRefused
 from mnemolog.extraction.pieces import Line, split_line
 from mnemolog.extraction.reading import read_piece
 from mnemolog.runtime.extraction.endpoint import ChatEndpoint
@@ -102,6 +102,68 @@ def test_the_answer_is_found_in_what_surrounds_it(model, read, content):
 def test_a_model_that_thinks_gets_more_tokens(model, read):
     model.says = lambda one: models.said(one, *((GOOD,) if one.body["max_tokens"] > 4_000 else (None, "length")))
     assert read() == ["Likes tea."]
+
+
+@pytest.mark.parametrize(
+    "complaint",
+    [
+        "'max_tokens' is too large: 8000. This model's maximum context length is 8192 tokens",
+        "max_tokens is too large: 8000. This model supports at most 4096 completion tokens",
+    ],
+)
+@pytest.mark.parametrize("needs_limit", [False, True])
+def test_the_room_for_thoughts_fits_the_window(model, read, complaint, needs_limit):
+    def think(request):
+        limit = request.body.get("max_tokens", 5_000 if needs_limit else 4_096)
+        if limit > 4_096:
+            error = complaint if "max_tokens" in request.body else "max_tokens: Field required"
+            models.written(request, 400, json.dumps({"error": {"message": error}}).encode())
+        else:
+            models.said(request, *((GOOD,) if limit > 1_500 else (None, "length")))
+
+    model.says = think
+    assert read() == ["Likes tea."]
+    model.asked.clear()
+    assert (read(), len(model.asked)) == (["Likes tea."], 1)
+
+
+def test_a_limit_that_has_not_worked_is_not_remembered(model, read):
+    model.says = lambda request: models.said(request, None, "length")
+    with pytest.raises(InvalidAnswer):
+        read()
+    model.reset()
+    read()
+    assert [body["max_tokens"] for _, body in model.asked] == [1_000]
+
+
+FAILURES = {
+    "no credit": (400, {"error": {"message": "Your credit balance is too low"}}, TextRefused),
+    "guardrail": (403, {"error": {"code": 403}}, TextRefused),
+    "guardrail behind a router": (200, {"error": {"code": 403}}, TextRefused),
+    "filter": (200, {"choices": [{"message": {}, "finish_reason": "content_filter"}]}, TextRefused),
+    "cannot load": (500, {"error": "model requires more system memory"}, ModelUnavailable),
+    "provider": (200, {"choices": [{"message": {"content": ""}, "finish_reason": "error"}]}, ModelUnavailable),
+}
+
+
+@pytest.mark.parametrize(("status", "body", "if_the_text"), FAILURES.values(), ids=FAILURES)
+def test_a_harmless_question_shows_who_is_at_fault(model, read, status, body, if_the_text):
+    def fail(request):
+        models.written(request, status, json.dumps(body).encode())
+
+    model.says = fail
+    with pytest.raises(ModelUnavailable) as outage:
+        read()
+    assert not outage.value.counts
+    model.says = lambda request: fail(request) if "I like tea" in model.questions[-1] else models.take_notes(request)
+    with pytest.raises(if_the_text) as refusal:
+        read()
+    assert getattr(refusal.value, "counts", True)
+
+
+def test_an_outage_that_ends_before_the_harmless_question_blames_no_text(model, read):
+    refuse(model, lambda _: len(model.asked) == 1, {}, 403)
+    assert read() == ["Noted: I like tea."]
 
 
 @pytest.mark.parametrize(

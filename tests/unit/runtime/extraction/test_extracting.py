@@ -285,7 +285,8 @@ def test_attempts_end_and_no_piece_is_paid_twice(story, monkeypatch, how, attemp
         await story.say(wishes.append_events(space, session, wishes.event("z" * 5_900)))
         story.model.says = lambda one: WRONG[how](one) if "zz" in str(one.body) else models.take_notes(one)
         assert not any([await story.worker.extract_due([0]) for _ in range(9)])
-        assert len(story.model.asked) == 1 + attempts
+        assert sum("tea" in question for question in story.model.questions) == 1
+        assert sum("zz" in question for question in story.model.questions) == attempts
         assert (await story.texts(), await story.due(space)) == (["Noted: I like tea."], 1)
 
     asyncio.run(run())

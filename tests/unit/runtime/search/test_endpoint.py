@@ -6,17 +6,19 @@ To try a real endpoint, too, set TEST_EMBED_URL and TEST_EMBED_MODEL.
 import json
 import os
 import threading
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import numpy as np
 import pytest
 
 from mnemolog.client import Memory, Unavailable
+from mnemolog.domain.values.errors import Unready
 from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.embedding.model_hub import MULTILINGUAL
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.runtime.search.endpoint import EndpointEmbedder
-from mnemolog.runtime.settings.settings import BadConfiguration
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from tests.waiting import until
 
 pytestmark = pytest.mark.unit
@@ -26,8 +28,10 @@ class Handler(BaseHTTPRequestHandler):
     """Answers in reverse order, with vectors that are not normalised, and refuses long texts as llama.cpp does."""
 
     def do_POST(self):
-        texts = json.loads(self.rfile.read(int(self.headers["content-length"])))["input"]
-        status = 500 if max(map(len, texts)) > 300 else self.server.status
+        request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        self.server.requests.append((self.path, request))
+        texts = request["input"]
+        status = self.server.judge(texts) or (500 if max(map(len, texts)) > 300 else self.server.status)
         if self.headers["authorization"] != "Bearer sesame":
             status = 401
         if status == 200:
@@ -36,6 +40,8 @@ class Handler(BaseHTTPRequestHandler):
             self.server.refused.set()
         data = [{"index": n, "embedding": (3 * row).tolist()} for n, row in enumerate(HashingEmbedder().embed(texts))]
         self.send_response(status)
+        if status == 429:
+            self.send_header("retry-after", "0")
         self.end_headers()
         self.wfile.write(self.server.body or json.dumps({"data": data[::-1]}).encode())
 
@@ -48,38 +54,121 @@ def endpoint(monkeypatch):
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         server.url = f"http://127.0.0.1:{server.server_port}/v1"
         server.status, server.body, server.embedded, server.refused = 200, None, [], threading.Event()
+        server.requests, server.judge = [], lambda _: None
         monkeypatch.setenv("MNEMOLOG_EMBED_URL", server.url)
         monkeypatch.setenv("MNEMOLOG_EMBED_KEY", "sesame")
+        server.handle_error = lambda *_: None  # A caller may have left.
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
         yield server
         server.shutdown()
 
 
+def connect(endpoint, **settings):
+    return EndpointEmbedder(Settings(model="api:mini", **{"embed_url": endpoint.url, "embed_key": "sesame"} | settings))
+
+
 def test_each_text_gets_its_own_vector_and_a_long_one_is_sent_whole(endpoint):
-    embedder = EndpointEmbedder("api:mini", endpoint.url, "sesame")
+    embedder = connect(endpoint)
     texts = [f"text number {n}" for n in range(70)]
     assert np.allclose(embedder.embed(texts), HashingEmbedder().embed(texts), atol=1e-6)
     endpoint.embedded.clear()
-    long = " ".join(texts * 2)
+    long = " ".join(f"word number {n}" for n in range(140))
     assert np.linalg.norm(embedder.embed([long])) == pytest.approx(1)
     assert "".join(text for text in endpoint.embedded if text != "mnemolog") == long
 
 
 def test_a_wrong_key_is_named(endpoint):
-    with pytest.raises(BadConfiguration, match=r"401.*MNEMOLOG_EMBED_KEY"):
-        EndpointEmbedder("api:mini", endpoint.url, "wrong")
+    with pytest.raises(Unready, match=r"401.*MNEMOLOG_EMBED_KEY"):
+        connect(endpoint, embed_key="wrong")
 
 
 @pytest.mark.parametrize("body", [b"<html>", b'{"data": []}', b'{"data": [{"embedding": [1, 2]}]}', b'{"data": [1]}'])
 def test_what_is_no_vector_of_the_model_is_refused(endpoint, body):
-    embedder = EndpointEmbedder("api:mini", endpoint.url, "sesame")
+    embedder = connect(endpoint)
     endpoint.body = body
     with pytest.raises(Unavailable, match="one vector"):
         embedder.embed(["tea"])
 
 
-def test_what_is_added_while_the_endpoint_is_away_is_found_later(endpoint, tmp_path):
-    endpoint.status = 503
+def test_a_url_may_have_a_query_and_name_the_route(endpoint):
+    for route in ("", "/", "/embeddings"):
+        connect(endpoint, embed_url=f"{endpoint.url}{route}?api-version=1")
+    assert endpoint.requests == 3 * [("/v1/embeddings?api-version=1", {"model": "mini", "input": ["mnemolog"]})]
+
+
+def test_prefixes_and_dimensions_are_sent(endpoint, tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_EMBED_QUERY_PREFIX", "query: ")
+    monkeypatch.setenv("MNEMOLOG_EMBED_TEXT_PREFIX", "passage: ")
+    monkeypatch.setenv("MNEMOLOG_EMBED_DIMENSIONS", str(HashingEmbedder().dimension))
+    with Memory(tmp_path, model="api:mini") as memory:
+        memory.add("Ann likes tea", user="ann")
+        assert memory.search("tea", user="ann", mode="meaning")
+    assert set(endpoint.embedded) == {"mnemolog", "passage: Ann likes tea", "query: tea"}
+    assert {request["dimensions"] for _, request in endpoint.requests} == {HashingEmbedder().dimension}
+    assert len({connect(endpoint, embed_text_prefix=prefix).model for prefix in ("", "a: ", "b: ")}) == 3
+    with pytest.raises(BadConfiguration, match="ignores MNEMOLOG_EMBED_DIMENSIONS"):
+        connect(endpoint, embed_dimensions=7)
+
+
+def test_a_rate_limit_repeats_only_its_request_and_a_small_quota_shrinks_the_batch(endpoint):
+    embedder = connect(endpoint)
+    endpoint.judge = lambda texts: 429 if len(texts) > 20 else None
+    texts = [f"text number {n}" for n in range(50)]
+    assert np.allclose(embedder.embed(texts), HashingEmbedder().embed(texts), atol=1e-6)
+    assert endpoint.embedded == ["mnemolog", *texts]
+
+
+def test_what_was_paid_for_before_an_outage_is_not_sent_again(endpoint):
+    embedder = connect(endpoint)
+    texts = [f"text number {n}" for n in range(70)]
+    endpoint.judge = lambda _: 400 if len(endpoint.embedded) > 64 else None
+    with pytest.raises(Unready, match="status 400"):
+        embedder.embed(texts)
+    endpoint.judge = lambda _: None
+
+    def embed_again():
+        with suppress(Unready):
+            return embedder.embed(texts)
+
+    until(embed_again)
+    assert endpoint.embedded == ["mnemolog", *texts]
+
+
+@pytest.mark.parametrize("status", [400, 403, 451, 502])
+def test_a_flagged_text_blocks_no_other_and_a_flagged_query_goes_by_words(endpoint, tmp_path, caplog, status):
+    endpoint.judge = lambda texts: status if any("4111" in text for text in texts) else None
+    with Memory(tmp_path, model="api:mini") as memory:
+        card, tea = memory.add_many([{"text": "My card is 4111"}, {"text": "I like tea"}], user="ann")
+        assert [hit.id for hit in memory.search("tea", user="ann", mode="meaning")] == [tea.id]
+        assert memory.search("4111", user="ann")[0].id == card.id
+    assert f"memory {card.id} cannot be embedded" in caplog.text
+    assert f"status {status}" in caplog.text
+
+
+def test_a_slow_answer_names_its_setting_and_does_not_keep_a_program_from_ending(endpoint, tmp_path):
+    asked, answer = threading.Event(), threading.Event()
+
+    def hang(texts):
+        if texts != ["mnemolog"]:
+            asked.set()
+            answer.wait(200)
+
+    endpoint.judge = hang
+    try:
+        with Memory(tmp_path, model="api:mini") as memory:
+            memory.add("Ann likes tea", user="ann")
+            assert asked.wait(60)
+        assert [request["input"] for _, request in endpoint.requests] == [["mnemolog"], ["Ann likes tea"]]
+        endpoint.judge = lambda _: answer.wait(200) and None
+        with pytest.raises(Unready, match="MNEMOLOG_EMBED_WAIT"):
+            connect(endpoint, embed_wait=0.5)
+    finally:
+        answer.set()
+
+
+@pytest.mark.parametrize("away", [404, 503])
+def test_what_is_added_while_the_endpoint_is_away_is_found_later(endpoint, tmp_path, away):
+    endpoint.status = away
     with Memory(tmp_path, model="api:mini") as memory:
         for text in ("Ann likes tea", "The dog is called Rex"):  # away from the start, then in between
             memory.add(text, user="ann")
@@ -87,7 +176,7 @@ def test_what_is_added_while_the_endpoint_is_away_is_found_later(endpoint, tmp_p
             endpoint.status = 200
             assert memory.search(text, user="ann", mode="meaning")[0].text == text
             endpoint.refused.clear()
-            endpoint.status = 503
+            endpoint.status = away
 
 
 def test_a_deletion_does_not_wait_for_the_endpoint(endpoint, tmp_path, monkeypatch):

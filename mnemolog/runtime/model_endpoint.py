@@ -1,0 +1,189 @@
+"""The HTTP client of a model endpoint with OpenAI's protocol, for embeddings and chat alike.
+
+1. Texts go only to the URL that was named, which may have a query. Proxies and certificates follow `http_client`.
+2. A whole answer has a time limit and a size limit.
+3. A failure has a reason that can be logged: the endpoint's own, without what quotes a text or the key.
+4. A rate limit is waited for, up to `PATIENCE_SECONDS` in one call. Beyond that, the caller comes back later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import ssl
+import time
+import weakref
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from email.utils import parsedate_to_datetime
+from functools import cached_property
+from http import HTTPStatus
+from typing import Any, NamedTuple
+
+import httpx2
+
+from mnemolog import http_client
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.schema import Json
+
+PATIENCE_SECONDS = 30.0
+_CONNECT_SECONDS = 15.0
+_SHORTEST_PAUSE_SECONDS = 0.25
+_LONGEST_BACKOFF_SECONDS = 60.0
+_LONGEST_RETRY_AFTER_SECONDS = 86_400.0
+_REASON_CHARACTERS = 300
+_QUOTE_CHARACTERS = 12
+_OVERLOADED = frozenset({503, 529})
+_ERRORS = range(400, 600)
+
+
+class NoReply(MnemologError):
+    """The endpoint has not answered. If it was `reached`, it may have worked on the request."""
+
+    def __init__(self, reason: str, *, reached: bool) -> None:
+        super().__init__(reason)
+        self.reached = reached
+
+
+class Reply(NamedTuple):
+    """An endpoint's answer. `body` is its JSON, if it has any. An error that came with 200 has the error's status."""
+
+    status: int
+    text: str
+    body: Any
+    retry_after: float | None
+
+    def choose_pause(self, earlier_pauses: int) -> float | None:
+        """Return the seconds to wait before the request is repeated, or None if the reply does not ask for that."""
+        limited = self.status == HTTPStatus.TOO_MANY_REQUESTS
+        if self.retry_after is not None and (limited or self.status in _OVERLOADED):
+            return max(self.retry_after, _SHORTEST_PAUSE_SECONDS)
+        return min(2.0 ** min(earlier_pauses, 10), _LONGEST_BACKOFF_SECONDS) if limited else None
+
+
+class ModelEndpoint:
+    """One route of an endpoint, such as `embeddings`."""
+
+    def __init__(
+        self, url: str, route: str, key: str, *, wait: float, wait_setting: str, limit_bytes: int, proxies: bool = True
+    ) -> None:
+        """An answer may take `wait` seconds, which `wait_setting` names for messages. This does not connect yet."""
+        base, mark, query = url.partition("?")  # Azure has its version in the query.
+        self._url = f"{base.rstrip('/').removesuffix(f'/{route}')}/{route}{mark}{query}"
+        self._key = key
+        self._headers = {"authorization": f"Bearer {key}"} if key else {}
+        self._wait = wait
+        self._wait_setting = wait_setting
+        self._limit_bytes = limit_bytes
+        self._proxies = proxies
+        # Connecting ends first, so that an endpoint that is away can be told from one that is slow.
+        self._timeout = httpx2.Timeout(wait, connect=min(wait / 2, _CONNECT_SECONDS))
+        self._ssl = http_client.create_ssl_context(url)
+
+    def post(self, request: Json) -> Reply:
+        """Send a request. Raises NoReply."""
+        deadline = time.monotonic() + self._wait
+        body = bytearray()
+        with self._translate_errors(), self._client.stream(**self._describe(request)) as response:
+            for chunk in response.iter_bytes():
+                body += chunk
+                http_client.check_size(body, self._limit_bytes)
+                if time.monotonic() > deadline:
+                    raise TimeoutError
+        return _parse_reply(response, bytes(body))
+
+    async def post_async(self, request: Json) -> Reply:
+        """Send a request from any event loop. Cancelling it closes the connection. Raises NoReply."""
+        with self._translate_errors():
+            async with (
+                asyncio.timeout(self._wait),
+                http_client.create_async_client(
+                    self._url, timeout=self._wait, verify=self._ssl, proxies=self._proxies
+                ) as client,
+                client.stream(**self._describe(request)) as response,
+            ):
+                return _parse_reply(response, await http_client.read_body(response, self._limit_bytes))
+
+    def explain(self, reply: Reply, texts: Sequence[str]) -> str:
+        """Return the endpoint's reason for a refusal, without the parts that quote `texts` or the key."""
+        secrets = [secret for text in (*texts, self._key) if (secret := " ".join(text.split()))]
+        error = _find_error(reply.body) or (reply.body if isinstance(reply.body, dict) else {})
+        parts = [f"it answers with the status {reply.status}"]
+        for name in ("code", "type", "param", "message"):
+            # A validation error goes on with the whole request, as JSON.
+            detail = " ".join(str(error.get(name) or "").partition("{")[0].split())[:_REASON_CHARACTERS]
+            if detail and detail.isprintable() and not any(_quotes(detail, secret) for secret in secrets):
+                parts.append(f"{name}: {detail}")
+        return ", ".join(parts)
+
+    @cached_property
+    def _client(self) -> httpx2.Client:
+        client = http_client.create_client(self._url, timeout=self._wait, verify=self._ssl, proxies=self._proxies)
+        weakref.finalize(self, client.close)
+        return client
+
+    def _describe(self, request: Json) -> dict[str, Any]:
+        return {"method": "POST", "url": self._url, "json": request, "headers": self._headers, "timeout": self._timeout}
+
+    @contextmanager
+    def _translate_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.ProxyError) as error:
+            raise NoReply(_explain_unreachable(error), reached=False) from None
+        except (TimeoutError, httpx2.TimeoutException):
+            reason = f"it has not answered within {self._wait:g} s ({self._wait_setting})"
+            raise NoReply(reason, reached=True) from None
+        except (httpx2.HTTPError, ValueError) as error:
+            reason = f"its answer broke off, or is larger than {self._limit_bytes >> 20} MiB ({type(error).__name__})"
+            raise NoReply(reason, reached=True) from None
+
+
+def _parse_reply(response: httpx2.Response, content: bytes) -> Reply:
+    text = content.decode(errors="replace")
+    body = None
+    with suppress(ValueError, RecursionError):
+        body = json.loads(text)
+    status = response.status_code
+    # A router sends its status before it has asked the provider, and the provider's failure afterwards.
+    if response.is_success and (error := _find_error(body)):
+        code = error.get("code")
+        status = code if isinstance(code, int) and code in _ERRORS else HTTPStatus.BAD_GATEWAY.value
+    return Reply(status, text, body, _parse_retry_after(response.headers))
+
+
+def _find_error(body: Any) -> Json | None:
+    match body:
+        case {"error": str(message)} | {"detail": str(message)} if message:
+            return {"message": message}
+        case {"error": dict(error)} | [{"error": dict(error)}] | {"choices": [{"error": dict(error)}, *_]}:
+            return error
+        case {"choices": [{"finish_reason": "error"}, *_]}:
+            return {"message": "the provider has failed"}
+        case {"choices": [{"finish_reason": "content_filter"}, *_]}:
+            return {"code": HTTPStatus.FORBIDDEN.value, "type": "content_filter"}
+        case _:
+            return None
+
+
+def _quotes(detail: str, secret: str) -> bool:
+    starts = range(len(detail) - _QUOTE_CHARACTERS + 1)
+    return secret in detail or any(detail[start : start + _QUOTE_CHARACTERS] in secret for start in starts)
+
+
+def _explain_unreachable(error: BaseException) -> str:
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return f"its certificate is not trusted ({cause.verify_message}); SSL_CERT_FILE can name its authority"
+        cause = cause.__cause__ or cause.__context__
+    return f"it cannot be reached ({type(error).__name__})"
+
+
+def _parse_retry_after(headers: Mapping[str, str]) -> float | None:
+    """Return the seconds to wait. The header may also be a date."""
+    text = headers.get("retry-after", "")
+    with suppress(ValueError):
+        seconds = float(text) if text[:1].isdigit() else parsedate_to_datetime(text).timestamp() - time.time()
+        return min(max(seconds, 0.0), _LONGEST_RETRY_AFTER_SECONDS)
+    return None
