@@ -166,8 +166,8 @@ async def sweep(bench: Bench, count: int) -> None:
     await bench.say(SetRetention(target=Tenant(), parts=(RetentionChange(memory_days=0),)))
     due = await oldest(bench, count // 10)
     begun = time.perf_counter()
-    counted = await make_sweeper(bench, bench.core.propose).preview(due)
-    print_figure("previewed", f"{sum(counted.values()):,} in {1_000 * (time.perf_counter() - begun):.0f} ms")
+    counted = await StoreDue(bench.core.store).count_older(TENANT, "memories", due)
+    print_figure("previewed", f"{counted:,} in {1_000 * (time.perf_counter() - begun):.0f} ms")
 
     async def refused(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         for envelope in envelopes:

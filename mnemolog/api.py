@@ -9,12 +9,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+PROGRESS = "application/x-ndjson"
+EVENTS = "text/event-stream"
+
 
 class Route(NamedTuple):
     """How a use case is reached over HTTP.
 
     `operation_id` is published and never changes; its first word is the tag. `replaced` is the status if a write has
-    replaced something. `reads` marks a POST that changes nothing. `example` is a body.
+    replaced something. `reads` marks a POST that changes nothing. `example` is a body. A client that accepts
+    the media type `stream` gets the answer in parts.
     """
 
     method: str
@@ -26,6 +30,7 @@ class Route(NamedTuple):
     reads: bool = False
     errors: tuple[int, ...] = ()
     example: Mapping[str, Any] | None = None
+    stream: str | None = None
 
     @property
     def has_body(self) -> bool:
@@ -197,6 +202,80 @@ ROUTES: Mapping[str, Route] = {
         "Count what a policy would delete now, without setting it",
         reads=True,
         example={"message_days": 30},
+    ),
+    "audit.history": Route(
+        "GET",
+        "/audit/history",
+        "audit_show_history",
+        "What happened to a stream, to an owner's, or by a command: when, who, what changed",
+        stream=PROGRESS,
+    ),
+    "audit.state": Route(
+        "GET",
+        "/audit/state",
+        "audit_show_state",
+        "A stream, an owner's or all of the tenant's state as it was, and what was erased since",
+        stream=PROGRESS,
+    ),
+    "audit.search": Route(
+        "POST",
+        "/audit/search",
+        "audit_search_past",
+        "Search by meaning within one agent and invoker as it was, and what was erased since",
+        reads=True,
+        example={
+            "agentID": "planner",
+            "invokerID": "ada",
+            "query": "display preferences",
+            "asOf": "2026-11-18T12:00:00Z",
+            "threshold": 0.3,
+        },
+        stream=PROGRESS,
+    ),
+    "audit.usage": Route(
+        "GET",
+        "/audit/usage",
+        "audit_show_usage",
+        "Who read what, when and how often: records of an hour each, the newest in order of time",
+    ),
+    "audit.changes": Route(
+        "GET",
+        "/audit/changes",
+        "audit_list_changes",
+        "What happens to the tenant's data, newest first; live for who accepts `text/event-stream`",
+        stream=EVENTS,
+    ),
+    "audit.overview": Route(
+        "GET",
+        "/audit/overview",
+        "audit_show_overview",
+        "Whether all is well, how much the tenant has, and what the next nightly sweep would take",
+    ),
+    "audit.erasures": Route(
+        "GET",
+        "/audit/erasures",
+        "audit_list_erasures",
+        "What is hidden and waits for its erasure, and the erasures of people, newest first, without names",
+    ),
+    "audit.erasure": Route(
+        "GET",
+        "/audit/erasures/{id}",
+        "audit_show_erasure",
+        "How far an erasure is: hiding, taking what is left, overwriting files, gone",
+        errors=(404,),
+    ),
+    "audit.receipt": Route(
+        "GET",
+        "/audit/erasures/{id}/receipt",
+        "audit_show_receipt",
+        "The signed proof that a person, a memory or another thing was erased; `left` counts what is there",
+        errors=(404,),
+    ),
+    "credentials.principals": Route(
+        "GET",
+        "/audit/principals",
+        "audit_list_principals",
+        "Who is who: the valid clients and tokens, by the names that histories call them",
     ),
     "people.page": Route("GET", "/people", "people_list", "The people of whom anything is kept, by name, and how much"),
     "people.get": Route(

@@ -11,7 +11,6 @@ from __future__ import annotations
 import re
 
 from mnemolog.domain import cloud_event
-from mnemolog.domain.aggregates import memory, message, session_commands, space
 from mnemolog.domain.codec import Envelope, trace_of
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.integrity.signatures import RESERVED, find_signature_flaw, proof_of
@@ -28,14 +27,6 @@ ORIGIN = "inbox"
 """The header of a forwarded command that says where it came from: `partition@offset`."""
 _ORIGIN = re.compile(r"([0-9]{1,4})@([0-9]{1,19})")
 TOO_LARGE = Rejected(Reason.TOO_LARGE, f"the command is longer than {COMMAND_LIMIT} bytes; send less at once")
-_AGENT_TARGETS = (
-    memory.Owner,
-    memory.MemoryTarget,
-    message.Conversation,
-    message.MessageTarget,
-    space.ByUser,
-    session_commands.InSpace,
-)
 
 
 def admit_record(record: CommandRecord, secret: bytes, rules: Rules) -> Envelope | Rejected:
@@ -46,8 +37,9 @@ def admit_record(record: CommandRecord, secret: bytes, rules: Rules) -> Envelope
         tenant, event, command = _parse_event(record.value or b"")
     except Malformed as error:
         return Rejected(Reason.MALFORMED, str(error))
-    if not isinstance(command.target, _AGENT_TARGETS):
-        return Rejected(Reason.INVALID, "the inbox takes only commands about memories, messages, spaces and sessions")
+    if command.SENDER != "agent":
+        detail = "the inbox takes only commands of agents about memories, messages, spaces and sessions"
+        return Rejected(Reason.INVALID, detail)
     proof = proof_of(record.headers, record.value)
     if why := find_signature_flaw((event.id, event.type, tenant, event.source), proof, record.time, rules):
         return Rejected(Reason.UNSIGNED, why)

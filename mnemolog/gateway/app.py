@@ -36,7 +36,6 @@ from mnemolog.gateway.console.auth import API, ConsoleAuth
 from mnemolog.gateway.datarobot.routes import DATAROBOT
 from mnemolog.gateway.mcp.route import MCP
 from mnemolog.gateway.middleware import ROUTE, NormalizePath
-from mnemolog.gateway.native.audit import AUDIT
 from mnemolog.gateway.native.commands import COMMANDS
 from mnemolog.gateway.native.erasures import FORGETTING
 from mnemolog.gateway.native.people import PEOPLE
@@ -44,8 +43,6 @@ from mnemolog.gateway.native.routes import NATIVE
 from mnemolog.gateway.native.signing_keys import GRANTING
 from mnemolog.gateway.near_misses import refuse_near_misses
 from mnemolog.gateway.operations import Handler, Operation
-from mnemolog.gateway.oversight.changes import CHANGES
-from mnemolog.gateway.oversight.overview import OVERVIEW
 from mnemolog.gateway.responses import answer, error_response, render_error
 from mnemolog.gateway.sap.routes import SAP
 from mnemolog.gateway.writes import COMMAND, IDEMPOTENCY, honour_positions, write_headers
@@ -74,8 +71,6 @@ class _Name(Convertor[str]):
 register_url_convertor("name", _Name())
 IdentifyCaller = Callable[[Gateway, Request, AuthScheme], Awaitable[Principal]]
 """Returns who sends a request. Raises Problem if the credentials are missing or invalid."""
-_CREDENTIALS = ("client/", "token/")
-"""How the actors begin whose last use is kept: users of an OIDC issuer are not watched."""
 _ANSWERED = "mnemolog.answered"
 """The key in a request's scope that is set when its response begins."""
 
@@ -131,7 +126,7 @@ def operations() -> tuple[Operation, ...]:
         return HTMLResponse(openapi.page(describe_routes()), headers=health.CLOSED)
 
     def make_open_operation(
-        path: str, operation_id: str, handle: Handler, summary: str, answered: str | None = None
+        path: str, operation_id: str, handle: Handler, summary: str, answered: type | None = None
     ) -> Operation:
         return Operation(
             method="GET",
@@ -150,9 +145,6 @@ def operations() -> tuple[Operation, ...]:
         *NATIVE,
         *SAP,
         *DATAROBOT,
-        *AUDIT,
-        *CHANGES,
-        *OVERVIEW,
         *FORGETTING,
         *PEOPLE,
         *COMMANDS,
@@ -161,9 +153,9 @@ def operations() -> tuple[Operation, ...]:
         make_open_operation(
             "/", "app_show_home", health.home, "A page for people: whether the server is ready, and where to go on"
         ),
-        make_open_operation("/health/live", "health_live", health.live, "Whether the process runs", "Health"),
+        make_open_operation("/health/live", "health_live", health.live, "Whether the process runs", health.Health),
         make_open_operation(
-            "/health/ready", "health_ready", health.ready, "Whether requests can be answered", "Health"
+            "/health/ready", "health_ready", health.ready, "Whether requests can be answered", health.Health
         ),
         make_open_operation(
             "/metrics",
@@ -180,7 +172,7 @@ def operations() -> tuple[Operation, ...]:
 def _build_console_routes(gateway: Gateway) -> list[Route]:
     """Return the console's files and the API routes that it calls, which have the same handlers and rights."""
     console = ConsoleAuth(gateway)
-    asked = (*NATIVE, *SAP, *AUDIT, *CHANGES, *OVERVIEW, *FORGETTING, *PEOPLE)
+    asked = (*NATIVE, *SAP, *FORGETTING, *PEOPLE)
     mounted = [replace(one, path=API + one.path) for one in asked if one.entrance != "open"]
     headers = {**files.HEADERS, "cache-control": "no-store"}
     return [
@@ -242,9 +234,8 @@ class _Endpoint:
         try:
             principal = await self._identify_caller(gateway, request, operation.entrance)
             if operation.entrance != "open":
-                if gateway.ports.recorder is not None and principal.actor.startswith(_CREDENTIALS):
-                    gateway.ports.recorder.record_use(principal.tenant, principal.actor)
-                gateway.limits.count(principal.tenant, gateway.ports.clock())
+                gateway.services.logins.record_use(principal.tenant, principal.actor)
+                gateway.limits.count(principal.tenant, gateway.clock())
                 principal.require_right(*operation.rights)
                 if request.scope["query_string"]:
                     refuse_near_misses(operation, parsing.query(request))

@@ -1,6 +1,6 @@
-"""`Call`, which every handler receives: the request, who sends it, and the ports to answer it with.
+"""`Call`, which every handler receives: the request, who sends it, and the use cases to answer it with.
 
-The runtime provides ports and settings (`Gateway`); the gateway reads no configuration.
+The runtime provides use cases and settings (`Gateway`); the gateway reads no configuration.
 
 1. A handler returns a response or raises `Problem`. It never builds the body of an error.
 2. `Call.headers` are sent with every response, also with a refusal.
@@ -8,25 +8,16 @@ The runtime provides ports and settings (`Gateway`); the gateway reads no config
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from starlette.requests import Request
 
-from mnemolog.domain.ports.audit import Integrity
-from mnemolog.domain.ports.changes import Changes
-from mnemolog.domain.ports.oversight import Oversight
-from mnemolog.domain.ports.queries import Commands, ThingKind
-from mnemolog.domain.ports.usage import Action, UsageFilter, UsageRecord
-from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.rules import COMMAND_LIMIT
-from mnemolog.domain.values.schema import Command
 from mnemolog.gateway.auth.oidc import Issuer
 from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.gateway.auth.refusals import RefusalLog
 from mnemolog.service.context import Context, Principal
-from mnemolog.service.ownership import require_owner
-from mnemolog.service.ports import Ports
 from mnemolog.service.services import Services
 
 _KEY_BYTES = 32
@@ -63,42 +54,25 @@ class GatewaySettings:
             raise ValueError(message)
 
 
-ReadUsage = Callable[[UsageFilter, int], Awaitable[tuple[int, Sequence[UsageRecord]]]]
-"""Returns the number of matching usage records, and the newest of them. Raises Unavailable."""
-GrantKey = Callable[[str, str, str, str], tuple[str, str]]
-"""(tenant, actor, key id, public key): returns the next grant of a key, and the time of its end as text."""
 RedeemLink = Callable[[str], str | None]
 """Returns the tenant of a one-time link's code, or None if the code is invalid, used or expired."""
 RenderMetrics = Callable[[], Awaitable[bytes]]
 """Returns the metrics of the process in Prometheus' text format."""
 
 
-ReadIntegrity = Callable[[], Awaitable[Integrity | None]]
-"""Returns the result of the last comparison of log and views, or None if they are not compared."""
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gateway:
-    """What handlers work with: the use cases, and what only a server has."""
+    """What handlers work with. `clock` returns µs since 1970, `entropy` the given number of random bytes."""
 
     services: Services
     settings: GatewaySettings
-    commands: Commands
     limits: Limits
-    usage: ReadUsage | None = None
+    clock: Callable[[], int]
+    entropy: Callable[[int], bytes]
     metrics: RenderMetrics | None = None
     issuer: Issuer | None = None
-    grants: GrantKey | None = None
     redeem_link: RedeemLink | None = None
-    changes: Changes | None = None
-    oversight: Oversight | None = None
     refusals: RefusalLog = field(default_factory=RefusalLog)
-    integrity: ReadIntegrity | None = None
-
-    @property
-    def ports(self) -> Ports:
-        """The ports of the use cases."""
-        return self.services.ports
 
 
 @dataclass(slots=True)
@@ -119,20 +93,3 @@ class Call:
     def services(self) -> Services:
         """The use cases."""
         return self.gateway.services
-
-    @property
-    def ports(self) -> Ports:
-        """The ports of the use cases."""
-        return self.gateway.services.ports
-
-    async def send(self, command: Command, noun: str, part: int = 0) -> Accepted:
-        """Send a command for the caller; see `CommandBus.send`."""
-        return await self.ports.bus.send(self.context, command, noun, part=part)
-
-    async def check_change(self, kind: ThingKind, identifier: str) -> None:
-        """Raise Problem if the caller may not see what it wants to change. Programs see everything."""
-        await require_owner(self.ports, self.context, kind, identifier)
-
-    def record_usage(self, action: Action, found: int, **scope: str | None) -> None:
-        """Add this call to the usage log; see `Ports.record_usage`."""
-        self.ports.record_usage(self.context, action, found, **scope)

@@ -7,12 +7,12 @@ The metrics are totals of all tenants, so tenants' credentials are not accepted:
 from __future__ import annotations
 
 import hmac
-from collections.abc import Mapping
 from html import escape
+from typing import Any, NotRequired
 
 from starlette.responses import HTMLResponse, Response
+from typing_extensions import TypedDict
 
-from mnemolog.domain.values.times import to_text
 from mnemolog.gateway.auth.authentication import refuse_foreign
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.console import files
@@ -49,6 +49,15 @@ code {{ font-size: 0.95em }}
 """
 
 
+class Health(TypedDict):
+    """The state of the server: the `reasons` why it is not ready, what is `behind`, and when its data was whole."""
+
+    status: str
+    reasons: NotRequired[dict[str, str]]
+    behind: NotRequired[dict[str, str]]
+    integrity: NotRequired[dict[str, Any]]
+
+
 async def live(call: Call) -> Response:
     """Answer that the process runs."""
     del call
@@ -59,7 +68,7 @@ async def home(call: Call) -> Response:
     """Show the console, or, if it is disabled, a page with the server's state and links."""
     if call.gateway.settings.console:
         return files.file(call.request, files.PAGE)
-    reasons = await call.ports.ready()
+    reasons = await call.services.health.find_faults()
     waits = "".join(f"<li>{escape(what)}: {escape(why)}</li>" for what, why in reasons.items())
     said = f"<p>It runs, and is not ready yet:</p><ul>{waits}</ul>" if reasons else "<p>It runs, and it is ready.</p>"
     again = '<meta http-equiv="refresh" content="2">' if reasons else ""
@@ -71,32 +80,15 @@ async def ready(call: Call) -> Response:
 
     A ready server also reports how far search is behind, and the last comparison of log and views.
     """
-    reasons = await call.ports.ready()
+    reasons = await call.services.health.find_faults()
     if reasons:
         return answer({"status": "not ready", "reasons": dict(reasons)}, 503)
-    behind = call.ports.search.explain_lag()
-    said = await integrity(call)
-    return answer(
-        {"status": "ready"} | ({"behind": {"search": behind}} if behind else {}) | ({"integrity": said} if said else {})
-    )
-
-
-async def integrity(call: Call) -> Mapping[str, object]:
-    """Return when log and views were last found intact, and what to do if they are not; empty if they are not compared.
-
-    This route needs no credential, so the answer contains numbers and no names.
-    """
-    known = None if call.gateway.integrity is None else await call.gateway.integrity()
-    if known is None:
-        return {}
-    said: dict[str, object] = {"whole": None if known.whole is None else to_text(known.whole)}
-    if known.facts:
-        said["differs"] = f"The log was edited or damaged, in places: {known.facts}."
-        said["advice"] = "Run `mnemolog audit verify`, which names them, and restore a backup from before."
-    elif known.views:
-        said["differs"] = f"What reads show was edited or damaged in the database, in places: {known.views}."
-        said["advice"] = known.mend
-    return said
+    report = Health(status="ready")
+    if lag := call.services.health.explain_search_lag():
+        report["behind"] = {"search": lag}
+    if integrity := await call.services.health.describe_integrity():
+        report["integrity"] = integrity
+    return answer(report)
 
 
 async def metrics(call: Call) -> Response:

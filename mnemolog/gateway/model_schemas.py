@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 from functools import cache
 from typing import Any
 
-from pydantic import BaseModel
+from pydantic import BaseModel, TypeAdapter
 from pydantic.json_schema import GenerateJsonSchema
 from pydantic_core.core_schema import WithDefaultSchema
 
@@ -43,9 +43,11 @@ def describe_request(model: type[BaseModel], without: Collection[str] = ()) -> S
 
 
 @cache
-def describe_result(model: type[BaseModel]) -> tuple[str, dict[str, Schema]]:
+def describe_result(model: type) -> tuple[str, dict[str, Schema]]:
     """Return the name of a result's schema, and the components that it consists of. A model is named by its title."""
-    schema = model.model_json_schema(ref_template="{model}", schema_generator=_Generator, mode="serialization")
+    schema = TypeAdapter[Any](model).json_schema(
+        ref_template="{model}", schema_generator=_Generator, mode="serialization"
+    )
     definitions = schema.pop("$defs", {}) | {"": schema}
     titles = {name: one.get("title", name) for name, one in definitions.items()}
     renamed = replace_refs(definitions, lambda name: {"$ref": COMPONENTS + titles[name]})

@@ -27,6 +27,7 @@ _SELECTORS = (
         "since",
         "until",
         "before",
+        "command",
     ),
 )
 """What other lists are narrowed or ordered by."""

@@ -11,13 +11,13 @@ from collections.abc import Sequence
 from html import escape
 from typing import Any
 
-from pydantic import BaseModel
-
+from mnemolog.gateway.datarobot.formats import Detail
 from mnemolog.gateway.model_schemas import COMPONENTS, describe_result, replace_refs
-from mnemolog.gateway.openapi_schemas import EXAMPLES, RESOURCES
+from mnemolog.gateway.openapi_examples import EXAMPLES
 from mnemolog.gateway.operations import Operation, Parameter
-from mnemolog.gateway.oversight.schemas import OVERSIGHT
 from mnemolog.gateway.responses import PROBLEM, speaks_datarobot, speaks_native
+from mnemolog.gateway.sap.formats import Error
+from mnemolog.service.errors import ProblemDetails
 
 _TEXT = {"type": "string"}
 _STEP = re.compile(r"{(\w+)}")
@@ -46,9 +46,13 @@ _MEANING = {
 }
 
 
+class Problem(ProblemDetails):
+    """A refusal (RFC 9457). `existing` is the id of what causes a conflict."""
+
+
 def document(operations: Sequence[Operation], version: str) -> dict[str, Any]:
     """Return the OpenAPI document of these operations."""
-    schemas: dict[str, Any] = {**RESOURCES, **OVERSIGHT}
+    schemas: dict[str, Any] = {}
     paths: dict[str, dict[str, Any]] = {}
     for operation in operations:
         paths.setdefault(operation.path, {})[operation.method.lower()] = _describe_operation(operation, schemas)
@@ -117,7 +121,7 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
     return found
 
 
-def _add_result(model: type[BaseModel], schemas: dict[str, Any]) -> str:
+def _add_result(model: type, schemas: dict[str, Any]) -> str:
     """Add the schemas of a result to the components, and return its name."""
     name, components = describe_result(model)
     for title, schema in components.items():
@@ -131,7 +135,7 @@ def _add_result(model: type[BaseModel], schemas: dict[str, Any]) -> str:
 def _describe_responses(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
     good: dict[str, Any] = {"description": _MEANING[operation.status]}
     if operation.answer is not None:
-        name = operation.answer if isinstance(operation.answer, str) else _add_result(operation.answer, schemas)
+        name = _add_result(operation.answer, schemas)
         good["content"] = {"application/json": {"schema": {"$ref": COMPONENTS + name}}}
     if operation.effect == "write":
         good["headers"] = _SENT
@@ -151,7 +155,7 @@ def _describe_responses(operation: Operation, schemas: dict[str, Any]) -> dict[s
             *({400} if operation.effect == "read" and not api else ()),
         }
     native = speaks_native(operation.path)
-    error = {"schema": {"$ref": COMPONENTS + ("Detail" if api else "Problem" if native else "Error")}}
+    error = {"schema": {"$ref": COMPONENTS + _add_result(Detail if api else Problem if native else Error, schemas)}}
     bad = {
         str(status): {"description": _MEANING[status], "content": {PROBLEM if native else "application/json": error}}
         for status in sorted(statuses)

@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
-from pydantic import BaseModel
 from starlette.responses import Response
 
 from mnemolog.domain.aggregates.access import Right
@@ -33,7 +32,7 @@ class Operation:
 
     1. `operation_id` is published and never changes: generated clients name their functions after it.
     2. A credential needs one of `rights`. If there are none, any credential is accepted.
-    3. `answer` is the response's model or the name of its schema, None if it has no body. `also` lists further statuses
+    3. `answer` is the response's model or typed dict, None if it has no body. `also` lists further statuses
        with the same answer.
     4. `media` gives schema and example for each media type, for bodies that are not plain JSON.
     """
@@ -52,7 +51,7 @@ class Operation:
     body: Mapping[str, Any] | None = None
     media: Mapping[str, tuple[Mapping[str, Any], Any]] = field(default_factory=dict)
     example: Any = None
-    answer: type[BaseModel] | str | None = None
+    answer: type | None = None
     parameters: tuple[Parameter, ...] = ()
     errors: tuple[int, ...] = ()
 

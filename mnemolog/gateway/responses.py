@@ -34,8 +34,8 @@ def answer_no_content() -> Response:
 
 
 _API = "/api/v2"
-_NATIVE = frozenset({"mcp", *(route.path.split("/")[1] for route in ROUTES.values())})
-"""The first parts of the native paths, and of the MCP route."""
+_NATIVE = frozenset({"mcp", *(route.path.split("/")[1] for route in ROUTES.values())}) - {"audit"}
+"""The first parts of the paths whose errors are problems. Those of `/audit` were published in the older form."""
 PROBLEM = "application/problem+json"
 
 

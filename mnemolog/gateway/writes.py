@@ -52,7 +52,7 @@ async def honour_positions(call: Call) -> None:
 
 async def _reach(gateway: Gateway, slot: int, position: Position, deadline: float, wait: float) -> None:
     pause = _FIRST_LOOK
-    while not await gateway.ports.queries.has_reached(position, slot):
+    while not await gateway.services.health.has_reached(position, slot):
         left = deadline - asyncio.get_running_loop().time()
         if left <= 0:
             detail = f"the views have not come to this position within {wait:g} s; read again later, or without it"

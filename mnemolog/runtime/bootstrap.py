@@ -69,6 +69,7 @@ def build_services(backend: Backend) -> Services:
         recorder=backend.recorder,
         people=ErasablePeople(bus, store, partitions),
         due=due,
+        rules=settings.rules,
         sweeps=DeploymentSweeps(settings, deployment, due, backend.propose),
         command_ends=deployment.command_ends,
         # On Kafka, looking for them means reading the whole topic.

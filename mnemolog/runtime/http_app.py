@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from dataclasses import replace
 
 from starlette.types import ASGIApp
@@ -9,19 +10,19 @@ from starlette.types import ASGIApp
 from mnemolog.domain.ports.queries import Commands
 from mnemolog.gateway.app import create_app
 from mnemolog.gateway.auth.rate_limit import Limits
-from mnemolog.gateway.call import Gateway, ReadIntegrity, RenderMetrics
+from mnemolog.gateway.call import Gateway, RenderMetrics
 from mnemolog.runtime.bootstrap import Backend
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.console.changes import LogChanges
 from mnemolog.runtime.console.links import Links
-from mnemolog.runtime.console.oversight import StoreOversight
 from mnemolog.runtime.console.receipts import ErasureReceipts
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.tenants import choose_tenant
 from mnemolog.runtime.http_server import gateway_settings
 from mnemolog.runtime.oidc_keys import issuer
 from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.retention.usage_log import UsageReader
+from mnemolog.service.change_feed import LogChanges
+from mnemolog.service.erasure_records import ErasureRecords
+from mnemolog.service.ports import ReadIntegrity, ServerPorts
 from mnemolog.service.services import Services
 
 
@@ -38,26 +39,25 @@ def build_app(  # noqa: PLR0913 -- what only a server has
 ) -> ASGIApp:
     """Return the app with all routes."""
     settings, store = backend.settings, backend.store
-    log, partitions, usage = (
-        backend.deployment.log,
-        backend.deployment.partitions,
-        UsageReader(backend.deployment.usage),
-    )
+    partitions = backend.deployment.partitions
     http = gateway_settings(settings, token_key)
     if settings.no_auth and settings.runtime == "embedded":
         http = replace(http, no_auth_tenant=choose_tenant(Folder(settings.data)))
-    gateway = Gateway(
-        services=services,
-        settings=http,
+    server = ServerPorts(
         commands=commands,
+        changes=LogChanges(backend.deployment.log, store, partitions),
+        erasures=ErasureRecords(store, partitions, services.ports.people, receipts),
+        integrity=integrity,
+        grant_key=signatory.grant if signatory.grants else None,
+    )
+    gateway = Gateway(
+        services=services.with_server(server),
+        settings=http,
         limits=Limits(http.tenant_rate, http.tenant_burst),
-        usage=usage,
+        clock=now,
+        entropy=secrets.token_bytes,
         metrics=metrics,
         issuer=issuer(settings),
-        grants=signatory.grant if signatory.grants else None,
         redeem_link=Links(settings.data).take,
-        changes=LogChanges(log, store, partitions),
-        oversight=StoreOversight(settings, store, services.ports.people, usage.uses, receipts, now, partitions),
-        integrity=integrity,
     )
     return create_app(gateway)

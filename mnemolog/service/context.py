@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from mnemolog.domain.aggregates.access import Right
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.records import Position
 from mnemolog.service.errors import Failure, ServiceError, invalid_argument, not_found_error
 
@@ -99,6 +100,8 @@ class Context:
     """What to record of this call's reads, if its program has its own setting: counts, queries or off."""
     idle_learner: str | None = None
     """The tag of the program's endpoint that is to learn from new messages; empty for none, None for the server's."""
+    on_progress: OnProgress = ignore_progress
+    """Told how far a long call has come, from any thread."""
     command_id: str | None = None
     """Set by the bus: the first command of this call, also if that is refused."""
     positions: dict[int, Position] = field(default_factory=dict)

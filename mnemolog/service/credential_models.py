@@ -6,9 +6,9 @@ from typing import Literal
 
 from pydantic import Field
 
-from mnemolog.domain.aggregates.access import CredentialId, Label, Microseconds, ProgramRight, PublicKey
+from mnemolog.domain.aggregates.access import CredentialId, Label, Microseconds, ProgramRight, PublicKey, Right
 from mnemolog.domain.values.schema import Json, Name
-from mnemolog.service.models import RequestModel, ResultModel
+from mnemolog.service.models import RequestModel, ResultModel, Timestamp
 
 CredentialKind = Literal["clients", "tokens", "keys"]
 
@@ -84,3 +84,34 @@ class Revoked(ResultModel):
 
     revoked: str
     tenant: str
+
+
+class KnownPrincipal(ResultModel):
+    """A valid client or token. `actor` is its name in histories and in the usage log."""
+
+    actor: str
+    user: str | None
+    rights: list[Right]
+    created: Timestamp
+    last_used: Timestamp | None = Field(alias="lastUsed")
+
+
+class Principals(ResultModel):
+    """A tenant's valid clients and tokens."""
+
+    items: list[KnownPrincipal]
+
+
+class GrantRequest(RequestModel):
+    """The tenant, the time, and the key's signature over both and the key id, as hex."""
+
+    tenant: str
+    time: str
+    signature: str
+
+
+class Grant(ResultModel):
+    """The next grant of a key, and when it ends."""
+
+    grant: str
+    ends: str

@@ -12,9 +12,11 @@ from hashlib import sha256
 from typing import Any
 
 from mnemolog.domain.aggregates import access
+from mnemolog.domain.integrity.signatures import AHEAD, instant, is_signed_by, renewal_message
 from mnemolog.domain.ports.usage import last_uses
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Command, Json
+from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.service.context import Context
 from mnemolog.service.credential_models import (
     ClientRequest,
@@ -22,18 +24,26 @@ from mnemolog.service.credential_models import (
     CredentialList,
     CredentialQuery,
     CredentialRef,
+    Grant,
+    GrantRequest,
     IssuedClient,
     IssuedToken,
     KeyRequest,
+    KnownPrincipal,
+    Principals,
     Revoked,
     TokenRequest,
 )
-from mnemolog.service.errors import ServiceError, invalid_argument
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument
+from mnemolog.service.models import NoArguments
 from mnemolog.service.token_names import make_token_id
 from mnemolog.service.use_case import UseCases, use_case
 
 _SECRET_BYTES = 32
 _ID_BYTES = 6
+_NO_AUTHORITY = "this server grants no keys: its settings name no authority (MNEMOLOG_AUTHORITY_KEY)"
+_NOT_SIGNED = "the key is not known, has been revoked, or has not signed this request"
+_NOT_NOW = f"`time` must be now, within {AHEAD // SECOND} seconds, like 2026-11-25T09:30:00Z; look at the clock"
 
 
 class Credentials(UseCases):
@@ -102,6 +112,46 @@ class Credentials(UseCases):
         in_tenant = replace(ctx, principal=replace(ctx.principal, tenant=tenants[0]))
         await self.ports.bus.send(in_tenant, _make_revocation(request.kind, request.id))
         return Revoked(revoked=request.id, tenant=tenants[0])
+
+    @use_case("auditor")
+    async def principals(self, ctx: Context, request: NoArguments) -> Principals:
+        """List the clients and tokens of the caller's tenant, by the names that they have in histories."""
+        del request
+        last_used = last_uses(await self.ports.use_usage_log(lambda usage: usage.uses()))
+
+        def describe(actor: str, created: int, user: str | None, rights: frozenset[access.Right]) -> KnownPrincipal:
+            used = to_text(last_used[ctx.tenant, actor]) if (ctx.tenant, actor) in last_used else None
+            return KnownPrincipal(
+                actor=actor, user=user, rights=sorted(rights), created=to_text(created), lastUsed=used
+            )
+
+        items = []
+        for client in await self.ports.queries.all_clients(ctx.tenant):
+            rights = access.client_rights(client["roles"], admin=client["admin"])
+            items.append(describe(f"client/{client['id']}", client["created"], None, rights))
+        for token in await self.ports.queries.all_tokens(ctx.tenant):
+            rights = access.token_rights(token["user"] or token.get("user_sha256"), token["roles"])
+            items.append(describe(f"token/{token['id']}", token["created"], token["user"], rights))
+        self.ports.record_usage(ctx, "audit", len(items))
+        return Principals(items=sorted(items, key=lambda item: item.actor))
+
+    async def renew_grant(self, key: str, request: GrantRequest) -> Grant:
+        """Give the holder of a key its next grant. The request needs no credential, as the key has signed it.
+
+        Unknown keys, revoked keys, other tenants' keys and wrong signatures get the same answer. A copied request is
+        harmless: only the holder of the key can use the grant (ADR 0016).
+        """
+        if (grant_key := self.ports.server.grant_key) is None:
+            raise ServiceError(Reason.NOT_FOUND, _NO_AUTHORITY)
+        signed_at = instant(request.time)
+        if signed_at is None or abs(signed_at - self.ports.clock()) > AHEAD:
+            raise ServiceError(Failure.UNAUTHENTICATED, _NOT_NOW)
+        row = await self.ports.queries.key(request.tenant, key)
+        message = renewal_message(request.tenant, key, request.time)
+        if row is None or not is_signed_by(row["public_key"], message, request.signature):
+            raise ServiceError(Failure.UNAUTHENTICATED, _NOT_SIGNED)
+        grant, ends = grant_key(row["tenant"], row["actor"], row["id"], row["public_key"])
+        return Grant(grant=grant, ends=ends)
 
     async def _find_valid(self, kind: CredentialKind) -> Sequence[Mapping[str, Any]]:
         match kind:

@@ -138,4 +138,4 @@ def _list_field_names(annotation: Any, path: list[str | int]) -> list[str]:
     for index, step in enumerate(path):
         if isinstance(step, str) and step in annotation.model_fields:
             return _list_field_names(annotation.model_fields[step].annotation, path[index + 1 :])
-    return list(annotation.model_fields)
+    return [field.alias or name for name, field in annotation.model_fields.items()]

@@ -5,25 +5,51 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeVar
 
-from mnemolog.domain.ports.audit import Audits
-from mnemolog.domain.ports.queries import Queries
+from mnemolog.domain.ports.audit import Audits, Integrity
+from mnemolog.domain.ports.changes import Changes
+from mnemolog.domain.ports.queries import Commands, Queries
 from mnemolog.domain.ports.retention import Sweeps
 from mnemolog.domain.ports.search import Search
 from mnemolog.domain.ports.usage import Action, Usage, UsageScope
+from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context
 from mnemolog.service.edge import CommandEnds
+from mnemolog.service.erasure_records import ErasureRecords
+from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.service.read_counter import Recorder
 
 Readiness = Callable[[], Awaitable[Mapping[str, str]]]
 """Returns a reason for each part that does not work yet; empty if all do."""
+ReadIntegrity = Callable[[], Awaitable[Integrity | None]]
+"""Returns the result of the last comparison of log and views, or None if they are not compared."""
+GrantKey = Callable[[str, str, str, str], tuple[str, str]]
+"""(tenant, actor, key id, public key): returns the next grant of a key, and the time of its end as text."""
 _T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServerPorts:
+    """What only a process has that serves HTTP."""
+
+    commands: Commands | None = None
+    changes: Changes | None = None
+    erasures: ErasureRecords | None = None
+    integrity: ReadIntegrity | None = None
+    grant_key: GrantKey | None = None
+
+
+def require_port(port: _T | None) -> _T:
+    """Return one of the `ServerPorts`. Raises ServiceError if this process does not have it."""
+    if port is None:
+        raise ServiceError(Failure.AWAY, "only a server answers this; `mnemolog serve` starts one")
+    return port
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,6 +68,8 @@ class Ports:
     people: ErasablePeople
     due: StoreDue
     sweeps: Sweeps
+    rules: Callable[[], Rules] = Rules
+    server: ServerPorts = field(default_factory=ServerPorts)
     command_ends: CommandEnds
     open_usage: Callable[[], AbstractAsyncContextManager[Usage]]
     search_texts: bool = True

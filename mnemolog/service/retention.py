@@ -102,13 +102,6 @@ class Retention(UseCases):
         items += [describe_unerased(None, place, amount, since, now) for place, amount, since in places if amount]
         return RetentionStatus(items=items)
 
-    async def describe_next_sweep(self, ctx: Context) -> dict[str, Any]:
-        """Return the time of the next sweep, and what it will delete."""
-        at = self.ports.sweeps.find_next(self.ports.clock())
-        policy = await read_policy(self.ports, ctx.tenant, usage_log_days=None)
-        deleted, _ = await count_expired(self.ports, policy, at)
-        return {"at": to_text(at), "memories": deleted["memories"], "messages": deleted["messages"]}
-
     async def _count_sweep(
         self, as_of: int, tenant: str | None
     ) -> tuple[Mapping[tuple[str, str], int], Mapping[tuple[str, str], int]]:

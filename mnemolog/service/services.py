@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from copy import copy
+from dataclasses import replace
 from functools import cache
 from typing import Any, get_type_hints
 
@@ -11,19 +12,25 @@ from pydantic import BaseModel
 
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.service.answers import Answers
+from mnemolog.service.audit import Audit
 from mnemolog.service.context import Context
 from mnemolog.service.conversations import Conversations
 from mnemolog.service.credentials import Credentials
 from mnemolog.service.erasure import Erasures
 from mnemolog.service.errors import ServiceError
+from mnemolog.service.health import Health
 from mnemolog.service.learner import Learner
 from mnemolog.service.learning import Learning
+from mnemolog.service.logins import Logins
 from mnemolog.service.memories import Memories
 from mnemolog.service.models import parse_request
 from mnemolog.service.people import People
-from mnemolog.service.ports import Ports
+from mnemolog.service.ports import Ports, ServerPorts
+from mnemolog.service.publishing import Publishing
 from mnemolog.service.recall import Recall
 from mnemolog.service.retention import Retention
+from mnemolog.service.sessions import Sessions
+from mnemolog.service.spaces import Spaces
 from mnemolog.service.undo import Undos
 from mnemolog.service.use_case import Signature, read_signature
 
@@ -40,7 +47,13 @@ class Services:
     people: People
     erasures: Erasures
     retention: Retention
+    spaces: Spaces
+    sessions: Sessions
+    logins: Logins
     credentials: Credentials
+    audit: Audit
+    publishing: Publishing
+    health: Health
 
     def __init__(self, ports: Ports, learner: Learner | None = None) -> None:
         self.ports = ports
@@ -53,7 +66,22 @@ class Services:
         self.people = People(ports)
         self.erasures = Erasures(ports)
         self.retention = Retention(ports)
+        self.spaces = Spaces(ports)
+        self.sessions = Sessions(ports)
+        self.logins = Logins(ports)
+        self._attach_server(ports)
+
+    def with_server(self, server: ServerPorts) -> Services:
+        """Return the same use cases, of which those that need a server can now answer."""
+        services = copy(self)
+        services._attach_server(replace(self.ports, server=server))  # noqa: SLF001 -- of this class
+        return services
+
+    def _attach_server(self, ports: Ports) -> None:
         self.credentials = Credentials(ports)
+        self.audit = Audit(ports)
+        self.publishing = Publishing(ports)
+        self.health = Health(ports)
 
     def with_learner(self, learner: Learner) -> Services:
         """Return the same use cases with another language model: that of one program on a folder."""

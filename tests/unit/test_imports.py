@@ -8,6 +8,7 @@ A layering that only a document states is soon gone. Each rule is proven able to
 3. `mnemolog.runtime` and `mnemolog.cli` may import all, and alone read the environment.
 4. Only `workers/hosting/faust_host.py` imports Faust.
 5. No modules import one another in a circle, lazily or not: each can be read after those that it names.
+6. No handler of `mnemolog.gateway` can go round the use cases: it reaches neither a port nor the bus.
 """
 
 from __future__ import annotations
@@ -235,6 +236,18 @@ def faust_imports(path: str, source: str) -> Iterator[str]:
             yield f"{path}:{line}: only {FAUST_HOST} imports {name}"
 
 
+def bypasses(path: str, source: str) -> Iterator[str]:
+    """Yield each way by which a module of the gateway could reach a port or the bus."""
+    if not within(module_name(path), "mnemolog.gateway"):
+        return
+    for name, line in names_of(path, source).imports:
+        if within(name, "mnemolog.service.ports") or within(name, "mnemolog.service.bus"):
+            yield f"{path}:{line}: a handler calls use cases, it must not import {name}"
+    for node in ast.walk(ast.parse(source, path)):
+        if isinstance(node, ast.Attribute) and node.attr in {"ports", "bus"}:
+            yield f"{path}:{node.lineno}: a handler calls use cases, it must not use .{node.attr}"
+
+
 def circle(tree: Mapping[str, str]) -> list[str]:
     """Return modules that import one another in a circle, lazily or for types only as well; none if there are none."""
     graph = {module_name(path): set[str]() for path in tree}
@@ -283,6 +296,26 @@ def test_only_the_runtime_reads_the_environment() -> None:
 def test_only_the_faust_host_imports_faust() -> None:
     """`faust` and `mode` are imported by `workers/hosting/faust_host.py` alone, also lazily."""
     assert broken(faust_imports) == []
+
+
+def test_no_handler_reaches_a_port_or_the_bus() -> None:
+    """Rights and usage records are in the use cases, so a handler that went round them would lose both."""
+    assert broken(bypasses) == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "from mnemolog.service.ports import Ports",
+        "from mnemolog.service import bus",
+        "async def read(call):\n    return await call.services.ports.queries.policy('acme')",
+        "def read(call):\n    return call.services.memories.ports",
+    ],
+)
+def test_the_rule_of_handlers_can_fail(source: str) -> None:
+    """A port is found by its import and by the attribute that leads to it; the runtime may wire them."""
+    assert list(bypasses("mnemolog/gateway/sap/handlers.py", source))
+    assert not list(bypasses("mnemolog/runtime/bootstrap.py", source))
 
 
 def test_no_modules_import_one_another_in_a_circle() -> None:

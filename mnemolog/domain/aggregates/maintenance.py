@@ -69,6 +69,7 @@ class CompleteExtraction(Command):
     """Say that the memories of a session have been extracted."""
 
     TYPE: ClassVar[str] = "session.complete-extraction.v1"
+    SENDER = "agent"
     target: ExtractedTarget
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 

@@ -108,6 +108,7 @@ class AddMemory(Command):
     """Store a text."""
 
     TYPE: ClassVar[str] = "memory.add-memory.v1"
+    SENDER = "agent"
     target: Owner
     parts: Annotated[tuple[NewMemory], Field(strict=False)]
 
@@ -116,6 +117,7 @@ class PutMemory(Command):
     """Store a text under a key; it replaces the memory with this key."""
 
     TYPE: ClassVar[str] = "memory.put-memory.v1"
+    SENDER = "agent"
     target: Keyed
     parts: Annotated[tuple[NewMemory], Field(strict=False)]
 
@@ -124,6 +126,7 @@ class UpdateMemory(Command):
     """Replace a memory's text, metadata or pin."""
 
     TYPE: ClassVar[str] = "memory.update-memory.v1"
+    SENDER = "agent"
     target: MemoryTarget
     parts: Annotated[tuple[MemoryChange], Field(strict=False)]
 
@@ -132,6 +135,7 @@ class DeleteMemory(Command):
     """Erase a memory."""
 
     TYPE: ClassVar[str] = "memory.delete-memory.v1"
+    SENDER = "agent"
     target: MemoryTarget
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 

@@ -89,6 +89,7 @@ class AddMessage(Command):
     """Add a message to its group, opening the group if need be."""
 
     TYPE: ClassVar[str] = "message.add-message.v1"
+    SENDER = "agent"
     target: Conversation
     parts: Annotated[tuple[NewMessage], Field(strict=False)]
 
@@ -97,6 +98,7 @@ class AddMessages(Command):
     """Add several messages to their group in this order: all of them or none."""
 
     TYPE: ClassVar[str] = "message.add-messages.v1"
+    SENDER = "agent"
     target: Conversation
     parts: Annotated[tuple[NewMessage, ...], Field(strict=False, min_length=1, max_length=BATCH_LIMIT)]
 
@@ -105,6 +107,7 @@ class DeleteConversation(Command):
     """Erase the first messages of a group, as many as one command may take; repeated until none is left."""
 
     TYPE: ClassVar[str] = "message.delete-conversation.v1"
+    SENDER = "agent"
     target: Conversation
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
@@ -113,6 +116,7 @@ class DeleteMessage(Command):
     """Erase a message."""
 
     TYPE: ClassVar[str] = "message.delete-message.v1"
+    SENDER = "agent"
     target: MessageTarget
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 

@@ -40,6 +40,7 @@ class SetRetention(Command):
     """Change the retention policy."""
 
     TYPE: ClassVar[str] = "policy.set-retention.v1"
+    SENDER = "admin"
     target: Tenant
     parts: Annotated[tuple[RetentionChange], Field(strict=False)]
 

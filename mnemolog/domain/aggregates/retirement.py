@@ -23,6 +23,7 @@ class RetireMemory(Command):
     """Take a memory out of lists and searches, without erasing it."""
 
     TYPE: ClassVar[str] = "memory.retire-memory.v1"
+    SENDER = "agent"
     target: MemoryTarget
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
@@ -31,6 +32,7 @@ class RestoreMemory(Command):
     """Bring a retired memory back."""
 
     TYPE: ClassVar[str] = "memory.restore-memory.v1"
+    SENDER = "agent"
     target: MemoryTarget
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 

@@ -129,6 +129,7 @@ class CreateSession(Command):
     """Create a session."""
 
     TYPE: ClassVar[str] = "session.create-session.v1"
+    SENDER = "agent"
     target: InSpace
     parts: Annotated[tuple[NewSession], Field(strict=False)]
 
@@ -137,6 +138,7 @@ class UpdateSession(Command):
     """Change a session if it still has the version that the caller saw."""
 
     TYPE: ClassVar[str] = "session.update-session.v1"
+    SENDER = "agent"
     target: VersionedSession
     parts: Annotated[tuple[SessionChange], Field(strict=False)]
 
@@ -145,6 +147,7 @@ class DeleteSession(Command):
     """Hide a session with its events."""
 
     TYPE: ClassVar[str] = "session.delete-session.v1"
+    SENDER = "agent"
     target: SessionTarget
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
@@ -153,6 +156,7 @@ class AppendEvents(Command):
     """Append events: all of them, with consecutive sequence ids, or none."""
 
     TYPE: ClassVar[str] = "session.append-events.v1"
+    SENDER = "agent"
     target: SessionTarget
     parts: Annotated[tuple[NewEvent, ...], Field(strict=False, min_length=1, max_length=BATCH_LIMIT)]
 
@@ -161,6 +165,7 @@ class UpdateEvents(Command):
     """Change events: all of them or none."""
 
     TYPE: ClassVar[str] = "session.update-events.v1"
+    SENDER = "agent"
     target: SessionTarget
     parts: Annotated[tuple[EventChange, ...], Field(strict=False, min_length=1, max_length=BATCH_LIMIT)]
 
@@ -176,5 +181,6 @@ class DeleteEvent(Command):
     """Hide an event."""
 
     TYPE: ClassVar[str] = "session.delete-event.v1"
+    SENDER = "agent"
     target: EventTarget
     parts: Annotated[tuple[()], Field(strict=False)] = ()

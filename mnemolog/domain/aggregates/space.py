@@ -72,6 +72,7 @@ class CreateSpace(Command):
     """Create a space."""
 
     TYPE: ClassVar[str] = "space.create-space.v1"
+    SENDER = "agent"
     target: ByUser
     parts: Annotated[tuple[NewSpace], Field(strict=False)]
 
@@ -80,6 +81,7 @@ class UpdateSpace(Command):
     """Change a space."""
 
     TYPE: ClassVar[str] = "space.update-space.v1"
+    SENDER = "agent"
     target: InSpace
     parts: Annotated[tuple[SpaceChange], Field(strict=False)]
 
@@ -88,6 +90,7 @@ class DeleteSpace(Command):
     """Hide a space with its sessions."""
 
     TYPE: ClassVar[str] = "space.delete-space.v1"
+    SENDER = "agent"
     target: InSpace
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 

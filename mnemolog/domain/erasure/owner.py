@@ -44,6 +44,7 @@ class EraseOwner(Command):
     """Erase everything that an agent has stored about an invoker."""
 
     TYPE: ClassVar[str] = "owner.erase-owner.v1"
+    SENDER = "agent"
     target: memory.Owner
     parts: Annotated[tuple[Bound, ...], Field(strict=False, max_length=1)] = ()
 

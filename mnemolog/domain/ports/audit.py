@@ -186,3 +186,15 @@ class Audits(Protocol):
     async def read_earlier_values(self, tenant: str, ids: Collection[str]) -> Earlier:
         """Return what memories, spaces, sessions and their events said before they were changed."""
         ...
+
+
+class Receipts(Protocol):
+    """Looks for what erasures have left in the files. Raises Unavailable."""
+
+    async def find_remains(self, tenant: str, identifier: str) -> tuple[int, Sequence[Json], Sequence[str]]:
+        """Return the number of rows that are left, the remains in all places, and the places that could not be read."""
+        ...
+
+    async def receipt(self, tenant: str, identifier: str) -> Json | None:
+        """Return the signed receipt of what has this id, or None if nothing of it was erased."""
+        ...

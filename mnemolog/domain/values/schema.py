@@ -9,7 +9,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, ClassVar
+from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
@@ -69,11 +69,18 @@ class Target(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
 
+Sender = Literal["agent", "admin", "server"]
+
+
 class Command(BaseModel):
-    """A request to change something; it is accepted or refused as a whole."""
+    """A request to change something; it is accepted or refused as a whole.
+
+    `SENDER` says who may publish it besides the server: any agent, or only a tenant's admin, or nobody.
+    """
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
     TYPE: ClassVar[str]
+    SENDER: ClassVar[Sender] = "server"
     target: Target
     parts: tuple[Part, ...]
 

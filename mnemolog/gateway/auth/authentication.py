@@ -16,10 +16,11 @@ from __future__ import annotations
 import hashlib
 import uuid
 from functools import lru_cache
-from typing import Any, Literal
+from typing import Any, Literal, NotRequired
 
 import jwt
 from starlette.requests import Request
+from typing_extensions import TypedDict
 
 from mnemolog.domain.aggregates.access import RIGHTS, client_rights, token_rights, user_in
 from mnemolog.domain.ports.queries import ClientRow, TokenRow
@@ -63,6 +64,16 @@ _DOTS = 2
 _WANT = "send 'Authorization: Bearer …' with a token from /oauth/token or an API token"
 
 
+class Token(TypedDict):
+    """The answer to a token request (RFC 6749 §5.1)."""
+
+    access_token: str
+    token_type: str
+    expires_in: int
+    scope: NotRequired[str]
+    jti: NotRequired[str]
+
+
 async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme) -> Principal:
     """Return who sends a request. Raises Problem if the credential is missing or invalid, Unavailable if unknown."""
     if entrance == "open":
@@ -78,7 +89,7 @@ async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme)
         if scheme.lower() == "bearer" and credential.count(".") == _DOTS:
             found = await _authenticate_client(gateway, credential)
             if found is None and gateway.issuer is not None:
-                match await oidc.principal(gateway.issuer, credential, gateway.ports.clock()):
+                match await oidc.principal(gateway.issuer, credential, gateway.clock()):
                     case oidc.Invalid(why):
                         pass
                     case Principal() as found:
@@ -94,10 +105,10 @@ async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme)
     return found
 
 
-def issue(gateway: Gateway, client: ClientRow, tenant: str) -> dict[str, Any]:
+def issue(gateway: Gateway, client: ClientRow, tenant: str) -> Token:
     """Return the body of the answer to a token request."""
-    now = gateway.ports.clock() // SECOND
-    made = str(uuid.UUID(bytes=gateway.ports.entropy(16), version=4))
+    now = gateway.clock() // SECOND
+    made = str(uuid.UUID(bytes=gateway.entropy(16), version=4))
     claims = {
         "sub": client["id"],
         "tenant": tenant,
@@ -119,7 +130,7 @@ def issue(gateway: Gateway, client: ClientRow, tenant: str) -> dict[str, Any]:
 
 
 async def _authenticate_token(gateway: Gateway, credential: str) -> Principal | None:
-    row = await gateway.ports.queries.token(hashlib.sha256(credential.encode("latin-1")).hexdigest())
+    row = await gateway.services.logins.find_token(hashlib.sha256(credential.encode("latin-1")).hexdigest())
     if row is None or has_expired(gateway, row):
         return None
     user = row["user"]
@@ -131,7 +142,7 @@ async def _authenticate_token(gateway: Gateway, credential: str) -> Principal | 
 def has_expired(gateway: Gateway, row: ClientRow | TokenRow) -> bool:
     """Return whether a credential has expired."""
     ends = row.get("ends")
-    return ends is not None and gateway.ports.clock() >= ends
+    return ends is not None and gateway.clock() >= ends
 
 
 async def _authenticate_client(gateway: Gateway, credential: str) -> Principal | None:
@@ -141,7 +152,7 @@ async def _authenticate_client(gateway: Gateway, credential: str) -> Principal |
 
 async def find_client_principal(gateway: Gateway, client: str, claims: dict[str, Any]) -> Principal | None:
     """Return whom verified claims stand for, unless the client has expired, or was revoked or made anew since."""
-    row = await gateway.ports.queries.client(claims["zone"], client)
+    row = await gateway.services.logins.find_client(claims["zone"], client)
     if row is None or row["created"] != claims["made"] or has_expired(gateway, row):
         return None
     return Principal(claims["tenant"], f"client/{row['id']}", rights=client_rights(row["roles"], admin=row["admin"]))
@@ -151,7 +162,7 @@ def _read_claims(gateway: Gateway, credential: str) -> dict[str, Any] | None:
     try:
         claims = _verify_token(credential, gateway.settings.token_key)
         # Checked by our own clock, so that tests can set the time.
-        return claims if gateway.ports.clock() < int(claims["exp"]) * SECOND else None
+        return claims if gateway.clock() < int(claims["exp"]) * SECOND else None
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
         return None
 

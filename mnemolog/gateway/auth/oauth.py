@@ -72,8 +72,7 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
             return _refuse(
                 "invalid_client", "the host of this request names no tenant that this client may act for", 401
             )
-        if call.ports.recorder is not None:
-            call.ports.recorder.record_use(tenant, f"client/{client['id']}")
+        call.services.logins.record_use(tenant, f"client/{client['id']}")
         return answer(authentication.issue(call.gateway, client, tenant), headers=_UNCACHED)
     call.gateway.refusals.record_refusal(call.request)
     return _refuse("invalid_client", "the client is not known, or its secret is another one", 401)
@@ -104,13 +103,13 @@ async def authenticate_client(gateway: Gateway, credentials: ClientCredentials) 
     given = hashlib.sha256(credentials.secret.encode(errors="replace")).hexdigest()
     if not _CLIENT_ID.fullmatch(credentials.client):
         return None
-    return await gateway.ports.queries.find_client(
+    return await gateway.services.logins.match_client(
         credentials.client,
         lambda row: hmac.compare_digest(row["secret_sha256"], given) and not authentication.has_expired(gateway, row),
     )
 
 
-def _issue_anonymous_token(gateway: Gateway) -> dict[str, object]:
+def _issue_anonymous_token(gateway: Gateway) -> authentication.Token:
     """Return a fixed token while authentication is off, so that clients with credentials work unchanged."""
     return {"access_token": "no-auth", "token_type": "bearer", "expires_in": gateway.settings.token_seconds}
 

@@ -8,11 +8,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import NotRequired
 from urllib.parse import quote
 
 from starlette.requests import Request
+from typing_extensions import TypedDict
 
 from mnemolog.gateway.auth.oidc import Issuer
 
@@ -30,7 +30,17 @@ def challenge(issuer: Issuer | None, request: Request) -> str:
     return f'Bearer scope="{_format_scope(issuer)}", resource_metadata="{_build_url(request, METADATA)}"'
 
 
-def describe_resource(issuer: Issuer, request: Request) -> Mapping[str, Any]:
+class Resource(TypedDict):
+    """The metadata of a protected resource (RFC 9728)."""
+
+    resource: str
+    authorization_servers: list[str]
+    scopes_supported: list[str]
+    bearer_methods_supported: NotRequired[list[str]]
+    resource_name: NotRequired[str]
+
+
+def describe_resource(issuer: Issuer, request: Request) -> Resource:
     """Return the metadata of `/mcp`, for the query with which it is asked for."""
     return {
         "resource": _build_url(request, RESOURCE),

@@ -124,7 +124,7 @@ class ConsoleAuth:
         if claims is None or await self._find_principal(claims) is None:
             self._gateway.refusals.record_refusal(call.request)
             raise Problem(Failure.UNAUTHENTICATED, _WRONG)
-        claims |= {"began": self._read_clock(), "id": self._gateway.ports.entropy(16).hex()}
+        claims |= {"began": self._read_clock(), "id": self._gateway.entropy(16).hex()}
         response = self._keep(call.request, answer_no_content(), claims)
         if claims["by"] == "issuer":
             response.delete_cookie(_name_cookie(call.request, "-issuer"), API, httponly=True, samesite="strict")
@@ -152,7 +152,7 @@ class ConsoleAuth:
     # ---- inside ------------------------------------------------------------------------------------------------------
 
     def _read_clock(self) -> int:
-        return self._gateway.ports.clock() // SECOND
+        return self._gateway.clock() // SECOND
 
     async def _make_claims(self, request: Request, given: dict[str, str | None]) -> dict[str, Any] | None:
         """Return the claims of a session for these credentials, or None if they are unknown."""
@@ -191,7 +191,7 @@ class ConsoleAuth:
         if claims["by"] == "issuer":
             return self._find_issuer_principal(claims)
         if claims["by"] == "token":
-            row = await self._gateway.ports.queries.token(claims["sha256"])
+            row = await self._gateway.services.logins.find_token(claims["sha256"])
             if row is None or has_expired(self._gateway, row):
                 return None
             user = row["user"] if row.get("user_sha256") is None else claims["user"]

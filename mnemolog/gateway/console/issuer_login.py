@@ -95,7 +95,7 @@ class IssuerLogin:
         if found is None or origin not in {None, found["origin"]}:
             message = "page is the URL of this console"
             raise invalid(message, "body")
-        state = self._gateway.ports.entropy(16).hex()
+        state = self._gateway.entropy(16).hex()
         try:
             address = await provider.address()
         except Unavailable:
@@ -154,7 +154,7 @@ class IssuerLogin:
         self, issuer: oidc.Issuer, provider: oidc.Provider, tokens: Mapping[str, Any], nonce: str
     ) -> Principal:
         """Verify the ID token, which proves who signed in here, and return what the person may do."""
-        now = self._gateway.ports.clock()
+        now = self._gateway.clock()
         proof = await oidc.verify_token(issuer, str(tokens.get("id_token")), now, provider.client)
         if isinstance(proof, oidc.Invalid):
             why = f"the ID token is not valid: {proof.why or 'it cannot be read'}"
@@ -184,7 +184,7 @@ class IssuerLogin:
         return found
 
     def _read_clock(self) -> int:
-        return self._gateway.ports.clock() // SECOND
+        return self._gateway.clock() // SECOND
 
     def _derive_secret(self, purpose: str, state: str) -> str:
         return _encode_base64(hmac.digest(self._key, f"{purpose} {state}".encode(errors="replace"), "sha256"))

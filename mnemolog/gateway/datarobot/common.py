@@ -1,7 +1,7 @@
 """What the routes below `/api/v2` share, and `version/`.
 
 Fields named here are in camel case; a caller's own JSON is passed on unchanged. Lists are returned in pages of at most
-100. A space is always looked up by tenant and user together, so those of others seem not to exist.
+100.
 """
 
 from __future__ import annotations
@@ -11,18 +11,16 @@ from typing import Any, NamedTuple
 
 from starlette.responses import Response
 
-from mnemolog.domain.aggregates import session_commands as commands
-from mnemolog.domain.ports.queries import SessionRow, SpaceRow
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.responses import Problem, answer
-from mnemolog.service.errors import ServiceError, not_found_error
+from mnemolog.service.errors import ServiceError
 from mnemolog.service.ownership import normalize_id
+from mnemolog.service.sessions import SESSION, SessionRef
+from mnemolog.service.spaces import SPACE
 
 PAGE = 100
-SPACE = "memory space"
-SESSION = "session"
 VERSION = {"major": 2, "minor": 49, "versionString": "2.49.0", "releasedVersion": "2.49.0"}
 
 
@@ -56,37 +54,9 @@ def space_id(call: Call) -> str:
     return normalize_id(call.request.path_params["space"], SPACE)
 
 
-def session_id(call: Call) -> str:
-    """Return the id of the session in the path."""
-    return normalize_id(call.request.path_params["session"], SESSION)
-
-
-async def readable_space(call: Call, identifier: str) -> SpaceRow:
-    """Return a space, if the caller may see it. Raises Problem otherwise."""
-    row = await call.ports.queries.space(call.principal.tenant, call.principal.user, identifier)
-    if row is None:
-        raise not_found_error(SPACE)
-    return row
-
-
-async def user_of(call: Call, space: str) -> str:
-    """Return the user to whom a space belongs, for commands. Raises Problem if the caller may not see it."""
-    return call.principal.user if call.principal.user is not None else (await readable_space(call, space))["user"]
-
-
-async def session_target(call: Call) -> commands.SessionTarget:
-    """Return the session in the path, for commands. Raises Problem if the caller may not see its space."""
-    space, session = space_id(call), session_id(call)
-    return commands.SessionTarget(space=space, user=await user_of(call, space), session=session)
-
-
-async def readable_session(call: Call, space: str, identifier: str) -> SessionRow:
-    """Return a session, if the caller may see its space. Raises Problem otherwise."""
-    await readable_space(call, space)
-    row = await call.ports.queries.session(call.principal.tenant, space, identifier)
-    if row is None:
-        raise not_found_error(SESSION)
-    return row
+def session_ref(call: Call) -> SessionRef:
+    """Return the session in the path."""
+    return SessionRef(space_id(call), normalize_id(call.request.path_params["session"], SESSION))
 
 
 def conflict(problem: ServiceError, name: str, key: str | None, url: str) -> ServiceError:

@@ -14,28 +14,17 @@ from starlette.responses import Response
 
 from mnemolog.domain.aggregates import session_commands as commands
 from mnemolog.domain.ports.queries import EventFilter, EventRow
-from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.domain.values.times import from_text, to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.datarobot.common import (
-    PAGE,
-    SESSION,
-    Paging,
-    parse_paging,
-    readable_session,
-    render_page,
-    session_id,
-    session_target,
-    space_id,
-)
+from mnemolog.gateway.datarobot import formats
+from mnemolog.gateway.datarobot.common import PAGE, Paging, parse_paging, render_page, session_ref
 from mnemolog.gateway.parsing import Shape, take, take_each
 from mnemolog.gateway.responses import answer, answer_no_content
 from mnemolog.service.errors import invalid, not_found_error
+from mnemolog.service.sessions import EVENT
 
-_EVENT = "event"
-_ENTRY = "event/"
 _FIELDS = {"body": "body", "type": "type", "emitter": "emitter"}
 NEW_EVENT = Shape(commands.NewEvent, _FIELDS)
 EVENT_CHANGE = Shape(commands.EventChange, {"sequenceId": "sequence_id", **_FIELDS, "createdAt": "created_at"})
@@ -46,17 +35,15 @@ _MAX_DIGITS = 15
 async def append(call: Call) -> Response:
     """Append an event."""
     event = take(NEW_EVENT, _clean(await parsing.parse_body(call)))
-    target = await session_target(call)
-    accepted = await call.send(commands.AppendEvents(target=target, parts=(event,)), SESSION)
-    return answer((await _load_written_events(call, target, accepted))[0], 201)
+    (row,) = await call.services.sessions.append_events(call.context, session_ref(call), [event])
+    return answer(event_of(row), 201)
 
 
 async def append_batch(call: Call) -> Response:
     """Append up to 200 events with consecutive sequence ids. If one is refused, all are."""
     events = take_each(NEW_EVENT, await _parse_batch(call), "body", "events")
-    target = await session_target(call)
-    accepted = await call.send(commands.AppendEvents(target=target, parts=events), SESSION)
-    return answer({"items": await _load_written_events(call, target, accepted)}, 201)
+    rows = await call.services.sessions.append_events(call.context, session_ref(call), events)
+    return answer(formats.EventBatch(items=[event_of(row) for row in rows]), 201)
 
 
 async def update(call: Call) -> Response:
@@ -69,9 +56,8 @@ async def update(call: Call) -> Response:
         fields["createdAt"] = token
     document = _clean(await parsing.parse_body(call))
     change = take(EVENT_CHANGE, {name: document[name] for name in _FIELDS if name in document} | fields)
-    target = await session_target(call)
-    accepted = await call.send(commands.UpdateEvents(target=target, parts=(change,)), SESSION)
-    return answer((await _load_written_events(call, target, accepted))[0])
+    (row,) = await call.services.sessions.update_events(call.context, session_ref(call), [change])
+    return answer(event_of(row))
 
 
 async def update_batch(call: Call) -> Response:
@@ -86,16 +72,13 @@ async def update_batch(call: Call) -> Response:
         seen.add(change.sequence_id)
         if change.created_at is not None:
             _check_time(change.created_at, "body", "events", index, "createdAt")
-    target = await session_target(call)
-    accepted = await call.send(commands.UpdateEvents(target=target, parts=changes), SESSION)
-    return answer({"items": await _load_written_events(call, target, accepted)})
+    rows = await call.services.sessions.update_events(call.context, session_ref(call), changes)
+    return answer(formats.EventBatch(items=[event_of(row) for row in rows]))
 
 
 async def delete(call: Call) -> Response:
     """Hide an event. Its sequence id is not used again."""
-    session, sequence = await session_target(call), _parse_sequence(call)
-    target = commands.EventTarget(space=session.space, user=session.user, session=session.session, sequence=sequence)
-    await call.send(commands.DeleteEvent(target=target), _EVENT)
+    await call.services.sessions.delete_event(call.context, session_ref(call), _parse_sequence(call))
     return answer_no_content()
 
 
@@ -110,20 +93,18 @@ async def list_events(call: Call) -> Response:
     if newest is not None:
         page = Paging(0, min(newest, page.limit))
         newest = page.limit
-    session = await readable_session(call, space_id(call), session_id(call))
     wanted = EventFilter(parsing.get_last_value(parameters, "eventType"), newest, page.offset, page.limit)
-    rows, total = await call.ports.queries.events(call.principal.tenant, session["id"], wanted)
-    call.record_usage("list", len(rows), stream=f"session/{session['id']}")
+    rows, total = await call.services.sessions.list_events(call.context, session_ref(call), wanted)
     return render_page([event_of(row) for row in rows], page, total)
 
 
-def event_of(row: EventRow) -> dict[str, Any]:
+def event_of(row: EventRow) -> formats.Event:
     """Return an event in the form that the SDKs expect."""
     return {
         "sequenceId": row["sequence"],
         "body": row["body"],
         "eventType": row["type"],
-        "emitterType": row["emitter"].get("type"),
+        "emitterType": row["emitter"].get("type", ""),
         "emitterId": row["emitter"].get("id"),
         "createdAt": to_text(row["created"]),
     }
@@ -132,7 +113,7 @@ def event_of(row: EventRow) -> dict[str, Any]:
 def _parse_sequence(call: Call) -> int:
     text: str = call.request.path_params["sequence"]
     if not (text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS):
-        raise not_found_error(_EVENT)
+        raise not_found_error(EVENT)
     return int(text)
 
 
@@ -158,16 +139,3 @@ def _check_time(text: str, *loc: str | int) -> None:
     except (ValueError, OverflowError):
         message = "must be an ISO-8601 time, as an earlier answer gave it"
         raise invalid(message, *loc, kind="datetime_parsing") from None
-
-
-async def _load_written_events(call: Call, target: commands.SessionTarget, accepted: Accepted) -> list[dict[str, Any]]:
-    """Return the events of a write as they are now, without deleted ones. Raises Problem if all are deleted."""
-    if accepted.repeated:
-        await readable_session(call, target.space, target.session)
-    subjects = [fact.subject for fact in accepted.facts if fact.subject.startswith(_ENTRY)]
-    sequences = [int(subject.removeprefix(_ENTRY)) for subject in subjects]
-    rows = await call.ports.queries.event_rows(call.principal.tenant, target.session, sequences)
-    found = [event_of(row) for row in rows if row is not None]
-    if not found:
-        raise not_found_error(_EVENT)
-    return found

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mnemolog.domain.values.rules import BATCH_LIMIT
-from mnemolog.gateway.datarobot import common, sessions, spaces
+from mnemolog.gateway.datarobot import common, formats, sessions, spaces
 from mnemolog.gateway.datarobot import events as datarobot_events
 from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of
@@ -50,7 +50,7 @@ DATAROBOT = (
         summary="Which version of the API this is",
         entrance="token",
         effect="none",
-        answer="Version",
+        answer=formats.Version,
     ),
     Operation(
         method="POST",
@@ -64,7 +64,7 @@ DATAROBOT = (
         status=201,
         body=schema_of(spaces.NEW_SPACE),
         example={"description": "Planning", "deduplicationKey": "planning"},
-        answer="MemorySpace",
+        answer=formats.MemorySpace,
         errors=(409, 422),
     ),
     Operation(
@@ -76,7 +76,7 @@ DATAROBOT = (
         summary="List the caller's memory spaces",
         entrance="token",
         effect="read",
-        answer="MemorySpaces",
+        answer=formats.MemorySpaces,
         parameters=(*_PAGE, _KEY),
         errors=(422,),
     ),
@@ -89,7 +89,7 @@ DATAROBOT = (
         summary="Show a memory space",
         entrance="token",
         effect="read",
-        answer="MemorySpace",
+        answer=formats.MemorySpace,
         errors=(404,),
     ),
     Operation(
@@ -103,7 +103,7 @@ DATAROBOT = (
         effect="write",
         body=schema_of(spaces.SPACE_CHANGE),
         example={"description": None, "llmModelName": "small"},
-        answer="MemorySpace",
+        answer=formats.MemorySpace,
         errors=(404, 422),
     ),
     Operation(
@@ -130,7 +130,7 @@ DATAROBOT = (
         status=201,
         body=schema_of(sessions.NEW_SESSION),
         example={"participants": ["ada"], "lifecycleStrategies": [], "metadata": {"topic": "plans"}},
-        answer="Session",
+        answer=formats.Session,
         errors=(404, 409, 422),
     ),
     Operation(
@@ -142,7 +142,7 @@ DATAROBOT = (
         summary="List the sessions of a memory space",
         entrance="token",
         effect="read",
-        answer="Sessions",
+        answer=formats.Sessions,
         parameters=(
             *_PAGE,
             _KEY,
@@ -160,7 +160,7 @@ DATAROBOT = (
         summary="Show a session",
         entrance="token",
         effect="read",
-        answer="Session",
+        answer=formats.Session,
         errors=(404,),
     ),
     Operation(
@@ -174,7 +174,7 @@ DATAROBOT = (
         effect="write",
         body=schema_of(sessions.SESSION_CHANGE),
         example={"description": "Plans of Monday"},
-        answer="Session",
+        answer=formats.Session,
         parameters=(Parameter("If-Match", 'the version that the caller saw, such as `"3"`', _TEXT, "header"),),
         errors=(404, 409, 422),
     ),
@@ -202,7 +202,7 @@ DATAROBOT = (
         status=201,
         body=schema_of(datarobot_events.NEW_EVENT),
         example=_HELLO,
-        answer="Event",
+        answer=formats.Event,
         errors=(400, 404, 422),
     ),
     Operation(
@@ -214,7 +214,7 @@ DATAROBOT = (
         summary="List events by sequence id, or the last n",
         entrance="token",
         effect="read",
-        answer="Events",
+        answer=formats.Events,
         parameters=(
             *_PAGE,
             Parameter("lastN", "the last n, oldest first; not with offset", int_schema(1, common.PAGE)),
@@ -234,7 +234,7 @@ DATAROBOT = (
         status=201,
         body=_describe_batch(datarobot_events.NEW_EVENT),
         example={"events": [_HELLO]},
-        answer="EventBatch",
+        answer=formats.EventBatch,
         errors=(400, 404, 422),
     ),
     Operation(
@@ -248,7 +248,7 @@ DATAROBOT = (
         effect="write",
         body=_describe_batch(datarobot_events.EVENT_CHANGE),
         example={"events": [{"sequenceId": 0, "body": {"content": "Hello, Ada"}}]},
-        answer="EventBatch",
+        answer=formats.EventBatch,
         errors=(400, 404, 422),
     ),
     Operation(
@@ -262,7 +262,7 @@ DATAROBOT = (
         effect="write",
         body=_make_event_change_schema(),
         example={"body": {"content": "Hello, Ada"}},
-        answer="Event",
+        answer=formats.Event,
         parameters=(Parameter("createdAt", "the event's token; without it the last writer wins", _TEXT),),
         errors=(400, 404, 422),
     ),

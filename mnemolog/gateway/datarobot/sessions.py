@@ -3,29 +3,16 @@
 from __future__ import annotations
 
 import re
-from typing import Any, cast
 
 from starlette.responses import Response
 
 from mnemolog.domain.aggregates import session_commands as commands
 from mnemolog.domain.ports.queries import SessionFilter, SessionRow
-from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.times import to_text
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.datarobot.common import (
-    SESSION,
-    SPACE,
-    conflict,
-    parse_paging,
-    readable_session,
-    readable_space,
-    render_page,
-    session_id,
-    session_target,
-    space_id,
-    user_of,
-)
+from mnemolog.gateway.datarobot import formats
+from mnemolog.gateway.datarobot.common import conflict, parse_paging, render_page, session_ref, space_id
 from mnemolog.gateway.parsing import Shape, take
 from mnemolog.gateway.responses import answer, answer_no_content
 from mnemolog.service.errors import ServiceError, invalid
@@ -43,13 +30,11 @@ async def create(call: Call) -> Response:
     """Open a session; without a lifecycle strategy it is soft-deleted after 180 days."""
     space = space_id(call)
     new = take(NEW_SESSION, await parsing.parse_body(call))
-    target = commands.InSpace(space=space, user=await user_of(call, space))
     try:
-        accepted = await call.send(commands.CreateSession(target=target, parts=(new,)), SPACE)
+        row = await call.services.sessions.create(call.context, space, new)
     except ServiceError as problem:
-        url = f"/memory/{target.space}/sessions/"
-        raise conflict(problem, "Session", new.deduplication_key, url) from None
-    return answer(session_of(await readable_session(call, target.space, accepted.facts[0].subject)), 201)
+        raise conflict(problem, "Session", new.deduplication_key, f"/memory/{space}/sessions/") from None
+    return answer(session_of(row), 201)
 
 
 async def list_sessions(call: Call) -> Response:
@@ -63,50 +48,33 @@ async def list_sessions(call: Call) -> Response:
     wanted = SessionFilter(
         tuple(parameters.get("participants", ())), part, parsing.get_last_value(parameters, "deduplicationKey")
     )
-    space = await readable_space(call, space_id(call))
-    tenant = call.principal.tenant
-    rows, total = await call.ports.queries.sessions(tenant, space["id"], wanted, page.offset, page.limit)
-    call.record_usage("list", len(rows), stream=f"space/{space['id']}")
+    rows, total = await call.services.sessions.page(call.context, space_id(call), wanted, page.offset, page.limit)
     return render_page([session_of(row) for row in rows], page, total)
 
 
 async def read(call: Call) -> Response:
     """Show a session."""
-    row = await readable_session(call, space_id(call), session_id(call))
-    call.record_usage("read", 1, stream=f"session/{row['id']}")
-    return answer(session_of(row))
+    return answer(session_of(await call.services.sessions.get(call.context, session_ref(call))))
 
 
 async def update(call: Call) -> Response:
     """Change a session. Each change increases its version by one. A body without known fields changes nothing."""
-    space, session = space_id(call), session_id(call)
+    ref = session_ref(call)
     document = await parsing.parse_body(call)
     version = _parse_if_match(call)
     if not SESSION_CHANGE.fields(document):
         return await read(call)
-    change = take(SESSION_CHANGE, document)
-    # A new strategy may hide the session at once, if its count has been reached. Then it could not be read afterwards.
-    before = (
-        await call.ports.queries.session(call.principal.tenant, space, session) if change.lifecycle_strategies else None
-    )
-    target = commands.VersionedSession(space=space, user=await user_of(call, space), session=session, version=version)
-    await call.send(commands.UpdateSession(target=target, parts=(change,)), SESSION)
-    try:
-        row = await readable_session(call, space, session)
-    except ServiceError:
-        if before is None:
-            raise
-        row = cast("SessionRow", {**before, **dump_given(change), "version": before["version"] + 1})
+    row = await call.services.sessions.update(call.context, ref, take(SESSION_CHANGE, document), version)
     return answer(session_of(row))
 
 
 async def delete(call: Call) -> Response:
     """Hide a session with its events."""
-    await call.send(commands.DeleteSession(target=await session_target(call)), SESSION)
+    await call.services.sessions.delete(call.context, session_ref(call))
     return answer_no_content()
 
 
-def session_of(row: SessionRow) -> dict[str, Any]:
+def session_of(row: SessionRow) -> formats.Session:
     """Return a session in the form that the SDKs expect."""
     return {
         "id": row["id"],

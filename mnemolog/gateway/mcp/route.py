@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Message, Receive, Scope
+from typing_extensions import TypedDict
 
 from mnemolog.client.requests import ClientRequest, HttpAnswer
 from mnemolog.domain.values.outcomes import Reason
@@ -40,6 +41,12 @@ _CONNECTION = "mnemolog.connection"
 """The key in a request's scope under which its `Connection` is stored."""
 _OURS = {b"accept": b"application/json, text/event-stream", b"content-type": b"application/json"}
 """Headers that the protocol requires. We accept requests without them, and always take and return JSON."""
+
+
+class Spoken(TypedDict):
+    """A message of JSON-RPC, as the protocol defines it."""
+
+    jsonrpc: str
 
 
 class _Owner(RequestModel):
@@ -175,7 +182,7 @@ MCP = (
         ),
         body={"type": "object"},
         example={"jsonrpc": "2.0", "id": 1, "method": "tools/list"},
-        answer="Spoken",
+        answer=Spoken,
         also=(202,),
         errors=(400, 403),
     ),
@@ -188,7 +195,7 @@ MCP = (
         summary="Whose tokens open `/mcp`, where an OIDC issuer is configured",
         entrance="open",
         effect="none",
-        answer="Resource",
+        answer=resource.Resource,
         errors=(404,),
     ),
 )

@@ -7,25 +7,17 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from mnemolog.domain.aggregates.maintenance import CompleteExtraction, ExtractedTarget
-from mnemolog.domain.values.schema import dump_given, nonempty
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
-from mnemolog.gateway.datarobot.common import (
-    SESSION,
-    parse_paging,
-    readable_space,
-    render_page,
-    session_target,
-    space_id,
-)
+from mnemolog.gateway.datarobot import formats
+from mnemolog.gateway.datarobot.common import parse_paging, render_page, session_ref, space_id
 from mnemolog.gateway.datarobot.sessions import session_of
 from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of, take
 from mnemolog.gateway.responses import answer, answer_no_content
+from mnemolog.gateway.sap.formats import RetentionPreview
 from mnemolog.gateway.sap.handlers import RETENTION
 from mnemolog.service.erasure import Erasure, ErasurePreview, ErasureRequest
-from mnemolog.service.models import parse_request
 from mnemolog.service.retention_models import PolicyDays
 
 _TENANT_SECONDS = 5.0
@@ -37,7 +29,9 @@ async def preview(call: Call) -> Response:
     days = take(RETENTION, await parsing.parse_body(call)).model_dump(exclude_unset=True)
     counts = await call.services.retention.preview(call.context, PolicyDays(**days))
     return answer(
-        {"asOf": counts.as_of, "memories": counts.memories, "messages": counts.messages, "usageLogs": counts.usage_logs}
+        RetentionPreview(
+            asOf=counts.as_of, memories=counts.memories, messages=counts.messages, usageLogs=counts.usage_logs
+        )
     )
 
 
@@ -57,17 +51,14 @@ async def erase(call: Call) -> Response:
 async def extractions(call: Call) -> Response:
     """List the sessions of a memory space whose memories are due for extraction, the longest due first."""
     page = parse_paging(parsing.query(call.request))
-    space = await readable_space(call, space_id(call))
-    rows, total = await call.ports.queries.extractions(call.principal.tenant, space["id"], page.offset, page.limit)
-    call.record_usage("list", len(rows), stream=f"space/{space['id']}")
+    rows, total = await call.services.sessions.list_extractions(call.context, space_id(call), page.offset, page.limit)
     return render_page([session_of(row) for row in rows], page, total)
 
 
 async def complete(call: Call) -> Response:
     """Record that the memories of a session have been extracted. By default, this hides the session."""
-    through = nonempty(through=parsing.get_last_value(parsing.query(call.request), "through"))
-    target = parse_request(ExtractedTarget, dump_given(await session_target(call)) | through)
-    await call.send(CompleteExtraction(target=target), SESSION)
+    through = parsing.get_last_value(parsing.query(call.request), "through")
+    await call.services.sessions.complete_extraction(call.context, session_ref(call), through)
     return answer_no_content()
 
 
@@ -84,7 +75,7 @@ FORGETTING = (
         effect="read",
         body=schema_of(RETENTION),
         example={"messageDays": 30, "memoryDays": None},
-        answer="RetentionPreview",
+        answer=RetentionPreview,
         errors=(400, 403),
     ),
     Operation(
@@ -127,7 +118,7 @@ FORGETTING = (
         summary="List the sessions whose memories are to be extracted",
         entrance="token",
         effect="read",
-        answer="Sessions",
+        answer=formats.Sessions,
         parameters=(
             Parameter("offset", "how many to skip", int_schema(0, default=0)),
             Parameter("limit", "how many at most", int_schema(1, 100, 100)),

@@ -6,11 +6,12 @@ from typing import Any
 
 from starlette.responses import Response
 
-from mnemolog.api import ROUTES, Route
+from mnemolog.api import EVENTS, ROUTES, Route
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.model_schemas import Schema, describe_request
+from mnemolog.gateway.native.streams import RESUME, STREAMS
 from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.responses import JSON, answer_no_content
 from mnemolog.service.errors import invalid
@@ -32,6 +33,9 @@ def make_operation(name: str, route: Route) -> Operation:
     in_path = {field for field in signature.request.model_fields if f"{{{field}}}" in route.path}
     schema = describe_request(signature.request, without=in_path)
     fields = {field: _simplify_schema(one) for field, one in schema["properties"].items()}
+    parameters = [] if route.has_body else [_make_parameter(*field) for field in fields.items()]
+    if route.stream == EVENTS:
+        parameters.append(RESUME)
 
     async def handle(call: Call) -> Response:
         # An argument counts wherever it is sent: ignoring one could widen a list or an erasure.
@@ -45,6 +49,8 @@ def make_operation(name: str, route: Route) -> Operation:
             if arguments.setdefault(field, call.request.path_params[field]) != call.request.path_params[field]:
                 detail = "is given by the path; leave it out"
                 raise invalid(detail, "body", field)
+        if route.stream and route.stream in call.request.headers.get("accept", ""):
+            return await STREAMS[route.stream](call, name, arguments)
         result = await call.services.call(call.context, name, arguments)
         if result is None:
             return answer_no_content()
@@ -66,7 +72,7 @@ def make_operation(name: str, route: Route) -> Operation:
         body=schema if route.has_body else None,
         example=route.example,
         answer=signature.result,
-        parameters=() if route.has_body else tuple(_make_parameter(*field) for field in fields.items()),
+        parameters=tuple(parameters),
         errors=(400, *route.errors),
     )
 

@@ -7,7 +7,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Any, Final, cast
 
 from pydantic import BaseModel, ConfigDict, Field
 from starlette.responses import Response
@@ -20,6 +21,7 @@ from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.parsing import Shape, take, take_both
 from mnemolog.gateway.responses import answer, answer_no_content
+from mnemolog.gateway.sap import formats
 from mnemolog.gateway.sap.odata import MEMORY_FIELDS, MESSAGE_FIELDS, parse_listing
 from mnemolog.service.conversation_models import MessageId
 from mnemolog.service.errors import not_found_error
@@ -147,7 +149,7 @@ async def update_retention(call: Call) -> Response:
 # ---- rows on the wire ------------------------------------------------------------------------------------------------
 
 
-def memory_of(row: MemoryRow) -> dict[str, Any]:
+def memory_of(row: MemoryRow) -> formats.Memory:
     """Return a memory in the form that the SDK expects."""
     return {
         "id": row["id"],
@@ -160,21 +162,21 @@ def memory_of(row: MemoryRow) -> dict[str, Any]:
     }
 
 
-def message_of(row: MessageRow) -> dict[str, Any]:
+def message_of(row: MessageRow) -> formats.Message:
     """Return a message in the form that the SDK expects."""
     return {
         "id": row["id"],
         "agentID": row["agent"],
         "invokerID": row["invoker"],
         "messageGroup": row["group"],
-        "role": row["role"],
+        "role": cast("formats.Role", row["role"]),
         "content": row["content"],
         "metadata": parse_metadata(row["metadata"]),
         "createTimestamp": to_text(row["created"]),
     }
 
 
-def _render_list(items: list[dict[str, Any]], total: int | None = None) -> Response:
+def _render_list(items: Sequence[Mapping[str, Any]], total: int | None = None) -> Response:
     return answer({"value": items} if total is None else {"@odata.count": total, "value": items})
 
 
@@ -185,12 +187,14 @@ def _unquote_id(call: Call) -> str:
 
 def _render_policy(kept: RetentionPolicy) -> Response:
     return answer(
-        {
-            "id": 1,
-            "messageDays": kept.message_days,
-            "memoryDays": kept.memory_days,
-            "usageLogDays": kept.usage_log_days,
-            "createTimestamp": kept.created,
-            "updateTimestamp": kept.updated,
-        }
+        formats.RetentionConfig(
+            {
+                "id": 1,
+                "messageDays": kept.message_days,
+                "memoryDays": kept.memory_days,
+                "usageLogDays": kept.usage_log_days,
+                "createTimestamp": kept.created,
+                "updateTimestamp": kept.updated,
+            }
+        )
     )

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from mnemolog.gateway.auth import oauth
+from mnemolog.gateway.auth.authentication import Token
 from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.parsing import schema_of
-from mnemolog.gateway.sap import handlers
+from mnemolog.gateway.sap import formats, handlers
 
 _TEXT = {"type": "string"}
 _UNBOUND = {"type": "integer", "minimum": 0}
@@ -27,7 +28,7 @@ SAP = (
         summary="Get a token with client credentials",
         entrance="open",
         effect="none",
-        answer="Token",
+        answer=Token,
         errors=(400, 401, 503),
         example="grant_type=client_credentials&client_id=planner&client_secret=…",
     ),
@@ -43,7 +44,7 @@ SAP = (
         status=201,
         body=schema_of(handlers.OWNER, handlers.NEW_MEMORY),
         example={**_WHO, "content": "Ada prefers dark mode.", "metadata": {"source": "chat"}},
-        answer="Memory",
+        answer=formats.Memory,
         errors=(400,),
     ),
     Operation(
@@ -55,7 +56,7 @@ SAP = (
         summary="List memories by time of creation",
         entrance="client",
         effect="read",
-        answer="Memories",
+        answer=formats.Memories,
         parameters=_LIST,
         errors=(400,),
     ),
@@ -70,7 +71,7 @@ SAP = (
         effect="read",
         body=schema_of(handlers.SEARCH),
         example={**_WHO, "query": "display preferences", "threshold": 0.3, "top": 10},
-        answer="SearchResults",
+        answer=formats.SearchResults,
         errors=(400,),
     ),
     Operation(
@@ -82,7 +83,7 @@ SAP = (
         summary="Show a memory",
         entrance="client",
         effect="read",
-        answer="Memory",
+        answer=formats.Memory,
         errors=(404,),
     ),
     Operation(
@@ -96,7 +97,7 @@ SAP = (
         effect="write",
         body=schema_of(handlers.MEMORY_CHANGE),
         example={"content": "Ada prefers light mode."},
-        answer="Memory",
+        answer=formats.Memory,
         errors=(400, 404),
     ),
     Operation(
@@ -123,7 +124,7 @@ SAP = (
         status=201,
         body=schema_of(handlers.CONVERSATION, handlers.NEW_MESSAGE),
         example={**_WHO, "messageGroup": "monday", "role": "USER", "content": "Good morning"},
-        answer="Message",
+        answer=formats.Message,
         errors=(400,),
     ),
     Operation(
@@ -135,7 +136,7 @@ SAP = (
         summary="List messages by time of creation",
         entrance="client",
         effect="read",
-        answer="Messages",
+        answer=formats.Messages,
         parameters=_LIST,
         errors=(400,),
     ),
@@ -148,7 +149,7 @@ SAP = (
         summary="Show a message",
         entrance="client",
         effect="read",
-        answer="Message",
+        answer=formats.Message,
         errors=(404,),
     ),
     Operation(
@@ -173,7 +174,7 @@ SAP = (
         summary="Show the tenant's retention policy",
         entrance="client",
         effect="read",
-        answer="RetentionConfig",
+        answer=formats.RetentionConfig,
     ),
     Operation(
         method="PATCH",
@@ -187,7 +188,7 @@ SAP = (
         effect="write",
         body=schema_of(handlers.RETENTION),
         example={"messageDays": 30, "memoryDays": None},
-        answer="RetentionConfig",
+        answer=formats.RetentionConfig,
         errors=(400, 403),
     ),
 )

@@ -61,6 +61,12 @@ class ErasureReceipts:
                 found = await self._inspector.inspect(identifier, tenant=tenant)
         return found._replace(unseen=[_UNSEEN] if found.unseen else [])  # the errors name paths and hosts
 
+    async def find_remains(self, tenant: str, identifier: str) -> tuple[int, Sequence[Json], Sequence[str]]:
+        """Return the number of rows that are left, the remains in all places, and the places that could not be read."""
+        inspection = await self.inspect(tenant, identifier)
+        rows = next(remain.amount for remain in inspection.remains if remain.place == "views")
+        return rows, inspection.explain(), inspection.unseen
+
     async def receipt(self, tenant: str, identifier: str) -> Json | None:
         """Return the receipt of what has this id, None if nothing of it was erased. Raises Unavailable."""
         try:

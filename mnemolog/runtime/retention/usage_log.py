@@ -13,13 +13,13 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from mnemolog.domain.ports.storage import Log
-from mnemolog.domain.ports.usage import HOUR, LastUse, Usage, UsageFilter, UsageRecord, find_erased_usage
+from mnemolog.domain.ports.usage import HOUR, Usage, UsageFilter, find_erased_usage
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.times import SECOND
@@ -151,31 +151,6 @@ def recorder(settings: Settings, clock: Callable[[], int], entropy: Callable[[in
     if settings.usage == "off":
         return None
     return Recorder(clock, entropy, queries=settings.usage == "queries")
-
-
-class UsageReader:
-    """Answers questions about the usage log. Each opens the log on its own thread."""
-
-    def __init__(self, opened: OpenUsage) -> None:
-        """`opened` opens the usage log."""
-        self._opened = opened
-
-    async def __call__(self, wanted: UsageFilter, limit: int) -> tuple[int, Sequence[UsageRecord]]:
-        """Return the number of matching records, and the newest of them."""
-        return await asyncio.to_thread(lambda: asyncio.run(self._query_records(wanted, limit)))
-
-    async def uses(self) -> Sequence[LastUse]:
-        """Return when each credential was last used."""
-        return await asyncio.to_thread(lambda: asyncio.run(self._read_uses()))
-
-    async def _read_uses(self) -> Sequence[LastUse]:
-        async with self._opened() as usage:
-            return await usage.uses()
-
-    async def _query_records(self, wanted: UsageFilter, limit: int) -> tuple[int, Sequence[UsageRecord]]:
-        async with self._opened() as usage:
-            records = await usage.records(wanted, limit)
-            return (len(records) if len(records) < limit else await usage.count(wanted)), records
 
 
 class UsageFlusher:

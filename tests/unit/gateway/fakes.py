@@ -50,7 +50,7 @@ from mnemolog.projections.retention_index import StoreDue
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.person_erasure import ErasablePeople
-from mnemolog.service.ports import Ports
+from mnemolog.service.ports import Ports, ServerPorts
 from mnemolog.service.services import Services
 from tests.doubles.store import MemoryStore
 from tests.doubles.usage import MemoryUsage
@@ -210,7 +210,9 @@ class World:
             before = events.get(sequence, EventRow(sequence=sequence, body={}, type="message", emitter={}, created=NOW))
             events[sequence] = before | fields | {"created": before["created"] + 1}
             touched.append(sequence)
-        return Accepted(tuple(Landed("s", n, f"event/{n}", NOW) for n in touched))
+        return Accepted(
+            tuple(Landed("s", n, f"event/{n}", events[n]["created"] if n in events else NOW) for n in touched)
+        )
 
     def _put(self, envelope: Envelope, kind: str, new: str, fields: dict[str, Any]) -> Accepted:
         self.rows[new] = {"id": new, "tenant": envelope.tenant, "created": NOW, **fields}
@@ -219,7 +221,7 @@ class World:
     def _change(self, envelope: Envelope, identifier: str, fields: dict[str, Any]) -> Accepted | Rejected:
         if self._mine(envelope.tenant, identifier) is None:
             return Rejected(Reason.NOT_FOUND, "there is no such thing")
-        self.rows[identifier] |= fields
+        self.rows[identifier] = self.rows[identifier] | fields  # A row that was read before stays as it was.
         return Accepted((Landed("s", 1, identifier, NOW),))
 
     def _drop(self, envelope: Envelope, identifier: str) -> Accepted | Rejected:
@@ -471,17 +473,16 @@ class Server:
             due=StoreDue(MemoryStore()),
             sweeps=None,
             command_ends=command_ends,
-            open_usage=lambda: nullcontext(MemoryUsage()),
+            open_usage=lambda: nullcontext(usage or MemoryUsage()),
         )
         gateway = Gateway(
-            services=Services(ports),
+            services=Services(ports).with_server(ServerPorts(commands=self.world, grant_key=grants)),
             settings=http,
-            commands=self.world,
             limits=Limits(http.tenant_rate, http.tenant_burst),
-            usage=usage,
+            clock=lambda: self.now,
+            entropy=self._entropy,
             metrics=figures,
             issuer=issuer,
-            grants=grants,
             redeem_link=once,
         )
         self.app = create_app(gateway)

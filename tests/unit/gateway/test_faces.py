@@ -15,8 +15,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from mnemolog.gateway.app import operations
-from mnemolog.gateway.openapi_schemas import RESOURCES
-from mnemolog.gateway.oversight.schemas import OVERSIGHT
+from mnemolog.gateway.openapi_examples import EXAMPLES
 from tests.effort import scale_examples
 from tests.unit.gateway.fakes import Server, World, id_in
 
@@ -314,8 +313,8 @@ def test_the_document_is_whole() -> None:
 
 def test_each_response_has_a_schema_of_its_own_name_and_an_example_of_that_form() -> None:
     """Two schemas of one name would describe each other's responses."""
-    assert not RESOURCES.keys() & OVERSIGHT.keys()
     document = Server().send("GET", "/openapi.json").json()
+    assert EXAMPLES.keys() <= document["components"]["schemas"].keys()
     for name, schema in document["components"]["schemas"].items():
         form = jsonschema.Draft202012Validator({**schema, "components": document["components"]})
         for example in schema.get("examples", ()):

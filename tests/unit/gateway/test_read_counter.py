@@ -156,11 +156,7 @@ class Kept:
         world = World()
         world.clients_by_id = {"planner": [client_row(roles=list(roles), tenant="acme")]}
         world.tokens = {sha256(API_TOKEN): token_row("acme") | {"roles": list(roles)}}
-        self.server = Server(world, recorder=self.recorder, usage=self.asked)
-
-    async def asked(self, wanted: UsageFilter, limit: int) -> tuple[int, Sequence[UsageRecord]]:
-        """Answer an auditor."""
-        return await self.usage.count(wanted), await self.usage.records(wanted, limit)
+        self.server = Server(world, recorder=self.recorder, usage=self.usage)
 
     def counted(self) -> list[tuple[str, UsageScope, int, int]]:
         """Return what was counted since the last time: action, scope, calls, found; and write it."""
@@ -234,13 +230,6 @@ def test_nobody_else_sees_it() -> None:
     kept = Kept()
     assert kept.server.sap("GET", "/audit/usage").status_code == 403
     assert kept.recorder.recorded == 0
-
-
-def test_a_server_without_a_usage_log_says_so() -> None:
-    """And counts nothing."""
-    world = World()
-    world.clients_by_id = {"planner": [client_row(roles=["auditor"], tenant="acme")]}
-    assert Server(world).sap("GET", "/audit/usage").status_code == 503
 
 
 def test_what_answers_with_contents_is_counted_whatever_its_method() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import uuid
+from dataclasses import replace
 
 import pytest
 
@@ -146,7 +147,7 @@ def test_an_accepted_write_that_cannot_be_shown_is_not_called_refused() -> None:
 
     def accept_and_go(envelope: Envelope) -> Accepted | Rejected:
         server.world.away = True
-        return decide(envelope)
+        return replace(decide(envelope), repeated=True)  # Only a repeat is answered from the views.
 
     for method, path, status in (("POST", "/v1/memories", 504), ("POST", "/api/v2/memory/new/", 500)):
         server.world.away = False

@@ -31,7 +31,7 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
-from mnemolog.runtime.console.newest_first import (
+from mnemolog.service.newest_first import (
     AtOffset,
     cursor,
     find_page_start,

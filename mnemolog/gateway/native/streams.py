@@ -1,0 +1,104 @@
+"""The answers that come in parts, for clients that accept their media type.
+
+1. `application/x-ndjson`: lines `{"progress": …}` while the client waits. The last line is `{"result": …}`, or
+   `{"error": …}` if the call is refused.
+2. `text/event-stream`: the changes as server-sent events. Each id is a cursor: after a lost connection, the client
+   sends the last one in `Last-Event-ID`, as browsers do by themselves, and misses nothing. The response ends after a
+   minute, and the client reconnects. It ends at once if the credential is revoked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing
+from typing import Any
+
+from starlette.responses import Response, StreamingResponse
+
+from mnemolog.api import EVENTS, PROGRESS
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.ports.changes import FeedItem
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.schema import Json
+from mnemolog.gateway.call import Call
+from mnemolog.gateway.operations import Parameter
+from mnemolog.service.audit_models import ChangesQuery
+from mnemolog.service.errors import STATUS, ServiceError
+from mnemolog.service.models import dump_result, parse_request
+from mnemolog.service.services import find_signature
+
+logger = logging.getLogger("mnemolog.gateway")
+RESUME = Parameter("Last-Event-ID", "of a live feed: goes on behind this event", {"type": "string"}, "header")
+_FEED_SECONDS = 60.0
+_KEEP_ALIVE_SECONDS = 15.0
+
+
+async def _answer_with_progress(call: Call, operation: str, arguments: Mapping[str, Any]) -> Response:
+    parse_request(find_signature(operation).request, arguments)  # A mistake still gets its own status.
+    return StreamingResponse(_stream_progress(call, operation, arguments), media_type=PROGRESS)
+
+
+async def _stream_progress(call: Call, operation: str, arguments: Mapping[str, Any]) -> AsyncIterator[bytes]:
+    loop = asyncio.get_running_loop()
+    reports = asyncio.Queue[Json | None]()
+
+    def report_progress(step: str, done: int, total: int) -> None:
+        if step != "embedding" and total:  # The number of facts would reveal other tenants'.
+            done = 100 * done // total
+            total = 100
+        loop.call_soon_threadsafe(reports.put_nowait, {"progress": {"what": step, "done": done, "of": total or None}})
+
+    call.context.on_progress = report_progress
+    result = asyncio.ensure_future(call.services.call(call.context, operation, arguments))
+    result.add_done_callback(lambda _: reports.put_nowait(None))
+    try:
+        while (report := await reports.get()) is not None:
+            yield canonical_json.dumps(report) + b"\n"
+        try:
+            yield b'{"result":%b}\n' % dump_result(result.result())
+        except ServiceError as error:
+            yield canonical_json.dumps({"error": {"code": str(STATUS[error.reason]), "message": error.detail}}) + b"\n"
+    finally:
+        result.cancel()
+
+
+async def _answer_with_events(call: Call, operation: str, arguments: Mapping[str, Any]) -> Response:
+    del operation
+    query = parse_request(ChangesQuery, arguments)
+    first, feed = await call.services.audit.follow_changes(call.context, query, call.request.headers.get(RESUME.name))
+    return StreamingResponse(_stream_events(first, feed), media_type=EVENTS, headers={"x-accel-buffering": "no"})
+
+
+async def _stream_events(item: FeedItem, feed: AsyncGenerator[FeedItem, None]) -> AsyncIterator[bytes]:
+    """Yield server-sent events, and comments during pauses to keep the connection open."""
+    clock = asyncio.get_running_loop().time
+    sent_at = clock()
+    deadline = sent_at + _FEED_SECONDS
+    sent_cursor = ""
+    async with aclosing(feed):
+        yield b"retry: 1000\n\n"
+        try:
+            while clock() < deadline:
+                event = b""
+                if item.entry is not None:
+                    event = b"id: %b\ndata: %b\n\n" % (item.cursor.encode(), canonical_json.dumps(item.entry))
+                elif item.cursor != sent_cursor:  # With the new cursor, filtered changes are not read again.
+                    event = b"id: %b\n\n" % item.cursor.encode()
+                elif clock() - sent_at > _KEEP_ALIVE_SECONDS:
+                    event = b":\n\n"
+                if event:
+                    sent_cursor = item.cursor
+                    sent_at = clock()
+                    yield event
+                item = await anext(feed)
+        except Unavailable as error:
+            logger.warning("a feed of changes ends, to be asked for again: %s", error)
+
+
+STREAMS: Mapping[str, Callable[[Call, str, Mapping[str, Any]], Awaitable[Response]]] = {
+    PROGRESS: _answer_with_progress,
+    EVENTS: _answer_with_events,
+}
+"""By media type, the function that answers the call of a use case with its arguments."""

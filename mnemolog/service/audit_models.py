@@ -1,0 +1,233 @@
+"""Requests and results of the audit's use cases. Their names in JSON are in camel case, as `/audit` has published."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from pydantic import AfterValidator, ConfigDict, Field
+
+from mnemolog.domain.catalogue import FACTS
+from mnemolog.domain.ports.changes import GONE
+from mnemolog.domain.values.schema import Json, Name
+from mnemolog.domain.values.times import from_text
+from mnemolog.service.models import RequestModel, ResultModel, Timestamp
+
+KINDS = frozenset({name.split(".")[1] for name in FACTS} | {GONE})
+Status = Literal["well", "watch", "broken"]
+_MAX_SEARCH_CHARACTERS = 200
+_PageLimit = Annotated[
+    int, Field(ge=1, le=1_000, description="how many at most; a page may have fewer and still a `next`")
+]
+
+
+def _check_time(text: str) -> str:
+    try:
+        from_text(text)
+    except (ValueError, OverflowError):
+        message = "must be an ISO-8601 time"
+        raise ValueError(message) from None
+    return text
+
+
+def _check_kinds(text: str) -> str:
+    if text and (unknown := set(text.split(",")) - KINDS):
+        message = f"there is no kind {min(unknown)[:100]!r}; there are {', '.join(sorted(KINDS))}"
+        raise ValueError(message)
+    return text
+
+
+_Time = Annotated[str, AfterValidator(_check_time)]
+
+
+class AuditRequest(RequestModel):
+    """A question. An unknown field is ignored, as it always was; the gateway refuses those that look like a mistake."""
+
+    model_config = ConfigDict(extra="ignore")
+
+
+class Subject(AuditRequest):
+    """What a question is about: a stream, an owner, or all of the tenant."""
+
+    stream: Annotated[
+        str | None, Field(description="a stream's name, or the id of a memory, session, space, message or group")
+    ] = None
+    agent: Annotated[str | None, Field(alias="agentID", description="an owner's agent, with invokerID")] = None
+    invoker: Annotated[str | None, Field(alias="invokerID", description="an owner's invoker, with agentID")] = None
+
+
+class HistoryQuery(Subject):
+    """Whose changes, or those of which command."""
+
+    command: Annotated[str | None, Field(description="the id of a command")] = None
+
+
+class StateQuery(Subject):
+    """Whose state, and as of when."""
+
+    as_of: Annotated[str, Field(alias="asOf", description="an ISO-8601 time, or a position as histories show it")]
+
+
+class PastSearch(AuditRequest):
+    """What to search for, in whose memories, and at what time in the past."""
+
+    agent: Annotated[Name, Field(alias="agentID")]
+    invoker: Annotated[Name, Field(alias="invokerID")]
+    query: Annotated[str, Field(min_length=1, max_length=5_000)]
+    as_of: Annotated[str, Field(alias="asOf")]
+    threshold: Annotated[float, Field(ge=0, le=1)] = 0.6
+    top: Annotated[int, Field(ge=1, le=50)] = 10
+
+
+class UsageQuery(Subject):
+    """Which records of the usage log."""
+
+    actor: Annotated[str | None, Field(description="a principal, such as client/planner")] = None
+    since: Annotated[_Time | None, Field(description="only records that began at this time or later")] = None
+    before: Annotated[_Time | None, Field(description="only records that began before this time")] = None
+    limit: Annotated[int, Field(ge=1, le=10_000, description="how many at most")] = 1_000
+
+
+class ChangesQuery(AuditRequest):
+    """Which changes, and from where."""
+
+    before: Annotated[str | None, Field(description="the `next` of the previous page: older changes")] = None
+    after: Annotated[
+        str | None, Field(description="`start`, a `latest`, or the id of an event: what came since, oldest first")
+    ] = None
+    what: Annotated[
+        Annotated[str, AfterValidator(_check_kinds)] | None,
+        Field(description="only these kinds, separated by commas, as entries name them"),
+    ] = None
+    find: Annotated[
+        Annotated[str, Field(max_length=_MAX_SEARCH_CHARACTERS)] | None,
+        Field(description="only with this in a text or name, in any case"),
+    ] = None
+    limit: _PageLimit = 100
+
+
+class ErasuresQuery(AuditRequest):
+    """Which page of the erasures."""
+
+    before: Annotated[str | None, Field(description="the `next` of the previous page")] = None
+    limit: _PageLimit = 100
+
+
+class ErasureId(AuditRequest):
+    """An erasure, or a thing that was erased."""
+
+    id: str
+
+
+class History(ResultModel):
+    """Changes, oldest first, and the number of streams whose owner is no longer known."""
+
+    entries: list[Json]
+    unknown_streams: int = Field(alias="unknownStreams")
+
+
+class PastState(ResultModel):
+    """The rows as they were, and what has been erased since."""
+
+    rows: list[Json]
+    erased: list[Json]
+
+
+class PastSearchResults(ResultModel):
+    """The memories as they were, best first, and what has been erased since."""
+
+    model: str
+    value: list[Json]
+    erased: list[Json]
+
+
+class UsageRecords(ResultModel):
+    """The newest records in order of time, and the number of all that match."""
+
+    records: list[Json]
+    total: int
+
+
+class Changes(ResultModel):
+    """Changes. `next` is the cursor for older ones, `latest` that for newer ones."""
+
+    entries: list[Json]
+    next: str | None
+    latest: str
+
+
+class Check(ResultModel):
+    """The state of a part of the server. That of `integrity` also says when log and views were last `whole`."""
+
+    model_config = ConfigDict(extra="allow")
+    name: str
+    status: Status
+    text: str
+
+
+class NextSweep(ResultModel):
+    """When the next nightly sweep is, and what it would delete of today's data."""
+
+    at: Timestamp
+    memories: int
+    messages: int
+
+
+class Overview(ResultModel):
+    """The worst state of the checks, the amounts of the tenant's data, and the next sweep."""
+
+    status: Status
+    checks: list[Check]
+    counts: dict[str, int]
+    next_sweep: NextSweep = Field(alias="nextSweep")
+
+
+class ErasureProgress(ResultModel):
+    """An erasure, without names. An open one may say the `reason` of its delay, a closed one what is `left` where."""
+
+    model_config = ConfigDict(extra="allow")
+    id: str
+    kind: str
+    time: Timestamp | None
+    actor: str | None
+    things: int | None
+    state: str
+
+
+class Waiting(ResultModel):
+    """Hidden things of a kind: how many, `since` when, and when the grace period of the first `ends`."""
+
+    kind: str
+    count: int
+    since: Timestamp
+    ends: Timestamp
+
+
+class ErasureList(ResultModel):
+    """What waits for its erasure, and the erasures, newest first."""
+
+    model_config = ConfigDict(title="Erasures")
+    waiting: list[Waiting]
+    items: list[ErasureProgress]
+    next: str | None
+
+
+class ErasureReceipt(ResultModel):
+    """The signed proof of an erasure. The signature covers all fields, also those that are not listed here."""
+
+    model_config = ConfigDict(extra="allow")
+    format: str
+    created: str
+    stream: str
+    entry: str | None
+    erased: list[Json]
+    erasures: list[Json]
+    links: list[str]
+    chain: str
+    slot: Json
+    left: dict[str, int]
+    partitions: list[int]
+    remains: list[Json]
+    unseen: list[str]
+    not_covered: str
+    key: str
+    signature: str

@@ -1,0 +1,41 @@
+"""The state of the process. Anybody may ask for it, so it contains numbers and no names."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from mnemolog.domain.values.records import Position
+from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.times import to_text
+from mnemolog.service.use_case import UseCases
+
+
+class Health(UseCases):
+    """Whether calls can be answered, and how far reads have come."""
+
+    async def find_faults(self) -> Mapping[str, str]:
+        """Return a reason for each part that does not work yet; empty if all do."""
+        return await self.ports.ready()
+
+    def explain_search_lag(self) -> str:
+        """Return how far search is behind; empty if it is not."""
+        return self.ports.search.explain_lag()
+
+    async def has_reached(self, position: Position, slot: int) -> bool:
+        """Tell whether reads show a write that has returned this position."""
+        return await self.ports.queries.has_reached(position, slot)
+
+    async def describe_integrity(self) -> Json:
+        """Return when log and views were last whole, and what to do if they are not; empty if they are not compared."""
+        read_integrity = self.ports.server.integrity
+        integrity = None if read_integrity is None else await read_integrity()
+        if integrity is None:
+            return {}
+        report: Json = {"whole": None if integrity.whole is None else to_text(integrity.whole)}
+        if integrity.facts:
+            report["differs"] = f"The log was edited or damaged, in places: {integrity.facts}."
+            report["advice"] = "Run `mnemolog audit verify`, which names them, and restore a backup from before."
+        elif integrity.views:
+            report["differs"] = f"What reads show was edited or damaged in the database, in places: {integrity.views}."
+            report["advice"] = integrity.mend
+        return report

@@ -1,0 +1,91 @@
+"""Publish a caller's own commands, which come as CloudEvents.
+
+Tenant and actor are the caller's, and the rights are those of the other use cases. An event's id is its idempotency
+key: publishing it again changes nothing (guarantee 3).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from mnemolog.domain import cloud_event
+from mnemolog.domain.aggregates import memory, message, session_commands, space
+from mnemolog.domain.codec import Envelope
+from mnemolog.domain.ports.queries import PublishResult
+from mnemolog.domain.values.errors import Malformed, Unavailable
+from mnemolog.domain.values.ids import command_id
+from mnemolog.domain.values.schema import Command
+from mnemolog.service.context import Context
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument
+from mnemolog.service.ownership import require_owner
+from mnemolog.service.ports import require_port
+from mnemolog.service.use_case import UseCases, use_case
+
+
+class Publishing(UseCases):
+    """Commands that the caller has made."""
+
+    @use_case("person", "program", "admin")
+    async def publish(
+        self, ctx: Context, events: Sequence[Any], *, batch: bool, wait_seconds: float, timeout_seconds: float
+    ) -> list[tuple[Envelope, PublishResult]]:
+        """Check all events, then publish their commands in order, and wait a while for their outcomes.
+
+        The refusal of a `batch` names the item.
+        """
+        envelopes = [await self._admit(ctx, event, index if batch else None) for index, event in enumerate(events)]
+        try:
+            async with asyncio.timeout(timeout_seconds):
+                results = await require_port(self.ports.server.commands).publish(envelopes, wait_seconds)
+        except (Unavailable, TimeoutError):
+            detail = (
+                f"{len(envelopes)} commands were sent, the first of them {envelopes[0].id}, but it is not known whether"
+                " all were taken; send the same request again, with the same ids, which is safe"
+            )
+            raise ServiceError(Failure.LATE, detail) from None
+        return list(zip(envelopes, results, strict=True))
+
+    async def _admit(self, ctx: Context, document: Any, index: int | None) -> Envelope:
+        try:
+            return await self._make_envelope(ctx, document)
+        except Malformed as error:
+            raise invalid_argument(str(error), *(() if index is None else (index,))) from None
+        except ServiceError as error:
+            if index is None:
+                raise
+            raise ServiceError(error.reason, f"item {index}: {error.detail}") from None
+
+    async def _make_envelope(self, ctx: Context, document: Any) -> Envelope:
+        event, command = cloud_event.read(document)
+        if event.tenant not in {None, ctx.tenant}:
+            detail = "the event names another tenant than the credential; leave it out, or use that tenant's credential"
+            raise ServiceError(Failure.FORBIDDEN, detail)
+        if not event.id.strip():
+            detail = "id: must not be blank"
+            raise Malformed(detail)
+        await self._authorize(ctx, command)
+        identifier = command_id(ctx.tenant, ctx.principal.actor, event.id)
+        traced = replace(ctx, traceparent=event.traceparent or ctx.traceparent)
+        return self.ports.bus.make_envelope(traced, identifier, command)
+
+    async def _authorize(self, ctx: Context, command: Command) -> None:
+        """Raise ServiceError unless the caller is of the command's senders, and may change its target."""
+        match command.SENDER, command.target:
+            case "admin", _:
+                ctx.principal.require_right("admin")
+                return
+            case "agent", space.ByUser(user=user) | session_commands.InSpace(user=user):
+                ctx.principal.resolve_user(user)
+            case "agent", memory.Owner(invoker=user) | message.Conversation(invoker=user):
+                ctx.principal.resolve_user(user)
+            case "agent", memory.MemoryTarget(memory=identifier):
+                await require_owner(self.ports, ctx, "memory", identifier)
+            case "agent", message.MessageTarget(message=identifier):
+                await require_owner(self.ports, ctx, "message", identifier)
+            case _:
+                detail = "this command is for operators and workers; it cannot be published over HTTP"
+                raise ServiceError(Failure.FORBIDDEN, detail)
+        ctx.principal.require_right("person", "program")

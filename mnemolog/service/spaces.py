@@ -1,0 +1,75 @@
+"""Use cases of memory spaces. A space is looked up by tenant and user together, so another's seems not to exist."""
+
+from __future__ import annotations
+
+from typing import cast
+
+from mnemolog.domain.aggregates import space
+from mnemolog.domain.aggregates.session_commands import InSpace
+from mnemolog.domain.ports.queries import CountedPage, SpaceRow
+from mnemolog.domain.values.schema import dump_given
+from mnemolog.service.context import Context
+from mnemolog.service.errors import not_found_error
+from mnemolog.service.ports import Ports
+from mnemolog.service.use_case import UseCases, use_case
+
+SPACE = "memory space"
+
+
+class Spaces(UseCases):
+    """The memory spaces, which contain sessions."""
+
+    @use_case()
+    async def create(self, ctx: Context, new: space.NewSpace) -> SpaceRow:
+        """Open a memory space of the caller."""
+        user = ctx.principal.speaker
+        command = space.CreateSpace(target=space.ByUser(user=user), parts=(new,))
+        accepted = await self.ports.bus.send(ctx, command, SPACE)
+        fact = accepted.facts[0]
+        if accepted.repeated:
+            return await read_space(self.ports, ctx, fact.subject)
+        return cast("SpaceRow", {"id": fact.subject, "user": user, "created": fact.time, **new.model_dump()})
+
+    @use_case()
+    async def page(self, ctx: Context, key: str | None, skip: int, limit: int) -> CountedPage[SpaceRow]:
+        """List the spaces that the caller may see, oldest first; with a deduplication key, only the caller's own."""
+        user = ctx.principal.user if key is None else ctx.principal.speaker
+        page = await self.ports.queries.spaces(ctx.tenant, user, key, skip, limit)
+        self.ports.record_usage(ctx, "list", len(page.items))
+        return page
+
+    @use_case()
+    async def get(self, ctx: Context, identifier: str) -> SpaceRow:
+        """Show a memory space."""
+        row = await read_space(self.ports, ctx, identifier)
+        self.ports.record_usage(ctx, "read", 1, stream=f"space/{row['id']}")
+        return row
+
+    @use_case()
+    async def update(self, ctx: Context, identifier: str, change: space.SpaceChange) -> SpaceRow:
+        """Change a memory space. The result has the values of this change, whatever others write meanwhile."""
+        target = await locate_space(self.ports, ctx, identifier)
+        before = await self.ports.queries.space(ctx.tenant, target.user, identifier)
+        accepted = await self.ports.bus.send(ctx, space.UpdateSpace(target=target, parts=(change,)), SPACE)
+        if accepted.repeated:
+            return await read_space(self.ports, ctx, identifier)
+        return cast("SpaceRow", {**(before or await read_space(self.ports, ctx, identifier)), **dump_given(change)})
+
+    @use_case()
+    async def delete(self, ctx: Context, identifier: str) -> None:
+        """Hide a memory space with its sessions and their events."""
+        await self.ports.bus.send(ctx, space.DeleteSpace(target=await locate_space(self.ports, ctx, identifier)), SPACE)
+
+
+async def read_space(ports: Ports, ctx: Context, identifier: str) -> SpaceRow:
+    """Return a space. Raises ServiceError if the caller may not see it."""
+    row = await ports.queries.space(ctx.tenant, ctx.principal.user, identifier)
+    if row is None:
+        raise not_found_error(SPACE)
+    return row
+
+
+async def locate_space(ports: Ports, ctx: Context, identifier: str) -> InSpace:
+    """Return a space as the target of a command. The decision refuses a person who names another's space."""
+    user = ctx.principal.user
+    return InSpace(space=identifier, user=(await read_space(ports, ctx, identifier))["user"] if user is None else user)
