@@ -8,9 +8,10 @@ from collections.abc import Callable
 _PATIENCE = 90.0
 
 
-def until(there: Callable[[], bool], pause: float = 0.05) -> None:
-    """Wait until something is so; look again after so many seconds. Raises AssertionError where it never is."""
+def until(there: Callable[[], object], pause: float = 0.05):
+    """Return what is waited for, once it is true; look again after so many seconds. Raises AssertionError."""
     deadline = time.monotonic() + _PATIENCE
-    while not there():
+    while not (result := there()):
         assert time.monotonic() < deadline, "what is waited for does not come"
         time.sleep(pause)
+    return result
