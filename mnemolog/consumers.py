@@ -19,7 +19,7 @@ from mnemolog.domain.aggregates.session import EventAppended, EventDeleted, Even
 from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.domain.values.records import CONTROL_KEY
+from mnemolog.domain.values.records import CONTROL_KEY, is_stray
 from mnemolog.domain.values.schema import Payload
 from mnemolog.domain.values.streams import fact_key, own_id
 
@@ -89,14 +89,17 @@ class Tombstone:
 def decode_record(
     key: _Raw, value: _Raw, headers: Mapping[str, _Raw] | Iterable[tuple[str, _Raw]] | None
 ) -> Change | Erasure | Tombstone | None:
-    """Decode a record; None for the sequencer's own bookkeeping. Raises Malformed if it is not of the fact topic."""
+    """Decode a record; None if it is the sequencer's bookkeeping, or no fact. Raises Malformed for a damaged fact."""
+    by_name = dict(headers or ())
+    if is_stray(key.encode() if isinstance(key, str) else key, by_name.items()):
+        return None
     try:
         name = _to_text(key)
         if name == CONTROL_KEY:
             return None
         if value is None:
             return Tombstone(name)
-        texts = {header: _to_text(raw) for header, raw in dict(headers or ()).items()}
+        texts = {header: _to_text(raw) for header, raw in by_name.items()}
         return _decode_fact(name, json.loads(value)["body"], texts)
     except (KeyError, ValueError, TypeError) as error:
         message = "this is no record of memory.facts; pass its key, value and headers as Kafka has them"

@@ -7,7 +7,7 @@ import uuid
 from mnemolog.projections.redis_store import client
 from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.projections.redis_store.packing import pack_row, unpack_fields, unpack_places
-from mnemolog.projections.redis_store.plan import PartitionKeys
+from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.redis_store.versions import RedisVersions
 from tests.servers_redis import shared_redis
@@ -50,7 +50,7 @@ class Corner:
 
     async def keys(self, version: str = "*") -> list[str]:
         """Return every key of a version, of all if none is named."""
-        return [key.decode() for key in await self._each_node(f"{self.app}:{version}:*", "KEYS")]
+        return [key.decode() for key in await self._each_node(f"{name_release(self.app)}:{version}:*", "KEYS")]
 
     async def clear(self) -> None:
         """Remove everything."""

@@ -8,9 +8,9 @@ from collections.abc import Callable
 _PATIENCE = 90.0
 
 
-def until(there: Callable[[], object], pause: float = 0.05):
+def until(there: Callable[[], object], pause: float = 0.05, *, patience: float = _PATIENCE):
     """Return what is waited for, once it is true; look again after so many seconds. Raises AssertionError."""
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + patience
     while not (result := there()):
         assert time.monotonic() < deadline, "what is waited for does not come"
         time.sleep(pause)

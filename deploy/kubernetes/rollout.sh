@@ -1,10 +1,11 @@
 #!/bin/sh
-# Install or update an overlay, one role at a time, so that readers understand what new sequencers write.
+# Install or update an overlay, one role at a time, in the order of docs/growing.md#the-next-release.
 # It stops at the first role that does not become ready, and can be run again.
 set -eu
 overlay=${1:?usage: rollout.sh OVERLAY [NAMESPACE]}
 namespace=${2:-mnemolog}
 component=app.kubernetes.io/component
+old_projectors="$component=projector,mnemolog/views!=v9"
 
 apply() { kubectl apply --kustomize "$overlay" --selector "$1"; }
 
@@ -14,11 +15,17 @@ kubectl --namespace "$namespace" delete job topics --ignore-not-found  # a job c
 apply "$component=topics"
 kubectl --namespace "$namespace" wait job/topics --for condition=complete --timeout 10m
 
-for role in deployment/projector deployment/vectors deployment/gateway statefulset/sequencer \
-    deployment/router deployment/retention deployment/extraction; do
+# Projectors of other views lose their Deployment but keep running: the old gateways read what they write.
+kubectl --namespace "$namespace" delete deployment --selector "$old_projectors" --cascade=orphan
+
+for role in deployment/projector deployment/vectors statefulset/sequencer deployment/router \
+    deployment/retention deployment/gateway deployment/extraction; do
     apply "$component=${role#*/}"
     kubectl --namespace "$namespace" rollout status "$role"
     if [ "$role" = statefulset/sequencer ]; then
         kubectl --namespace "$namespace" delete deployment sequencer --ignore-not-found  # of earlier releases
     fi
 done
+
+kubectl --namespace "$namespace" delete replicaset --selector "$old_projectors" --cascade=foreground
+kubectl --namespace "$namespace" exec deployment/projector -- mnemolog projections drop-old

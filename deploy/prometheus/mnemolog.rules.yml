@@ -20,9 +20,13 @@ groups:
           runbook: docs/operations.md#mnemologpartitionstands
 
       # Each process reports its own partitions, and together they must have all. The usual sum is compared, not the
-      # greatest: a partition that moves between two scrapes is counted twice.
+      # greatest: a partition that moves between two scrapes is counted twice. The inbox has its own number of partitions.
       - alert: MnemologPartitionUnowned
-        expr: sum by (role) (mnemolog_partitions) < on () group_left () max(quantile_over_time(0.5, sum by (role) (mnemolog_partitions)[1d:5m]))
+        expr: >-
+          sum by (role) (mnemolog_partitions{role!="router"})
+          < on () group_left () max(quantile_over_time(0.5, sum by (role) (mnemolog_partitions{role!="router"})[1d:5m]))
+          or sum by (role) (mnemolog_partitions{role="router"})
+          < quantile_over_time(0.5, sum by (role) (mnemolog_partitions{role="router"})[1d:5m])
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -62,7 +66,7 @@ groups:
           runbook: docs/operations.md#mnemologerrors
 
       - alert: MnemologSlowWrites
-        expr: histogram_quantile(0.99, sum by (le) (rate(mnemolog_http_request_seconds_bucket{method=~"POST|PUT|PATCH|DELETE",route!~".*search.*|unmatched"}[5m]))) > 1
+        expr: histogram_quantile(0.99, sum by (le) (rate(mnemolog_http_request_seconds_bucket{method=~"POST|PUT|PATCH|DELETE",route!~".*(search|context|learn).*|unmatched"}[5m]))) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -91,6 +95,13 @@ groups:
         annotations:
           summary: "{{ $value }} records were unreadable, misrouted, or refused from the inbox"
           runbook: docs/operations.md#mnemologdeadletters
+
+      - alert: MnemologStrayRecords
+        expr: increase(mnemolog_stray_records_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} records of memory.facts are no facts, and were passed over"
+          runbook: docs/operations.md#mnemologstrayrecords
 
       - alert: MnemologUnembedded
         expr: increase(mnemolog_unembedded_total[1h]) > 0

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol, TypeVar
+from typing import Protocol, TypeVar, runtime_checkable
 
 from mnemolog.domain.aggregates.message import MessageErased
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
@@ -44,6 +44,19 @@ class Facts(Protocol):
 
     async def bounds(self, partition: int) -> tuple[int, int]:
         """Return the offset of the first command still kept, and the offset that the next command will get."""
+        ...
+
+
+@runtime_checkable
+class OpenLog(Protocol):
+    """What an audit also asks a log that other programs can write to, as on Kafka."""
+
+    def list_strays(self, partition: int) -> Sequence[int]:
+        """Return the offsets of the fact topic that reads have passed over so far."""
+        ...
+
+    async def find_dead_letters(self, partition: int) -> set[str]:
+        """Return the keys of a partition's dead letters."""
         ...
 
 

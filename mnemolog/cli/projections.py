@@ -1,4 +1,4 @@
-"""`mnemolog projections status|rebuild`: show how far the state views are, or rebuild them from the log.
+"""`mnemolog projections status|rebuild|drop-old`: show how far the state views are, or rebuild them from the log.
 
 On Redis, a rebuild fills a new version beside the live one, then replaces it without a pause. Partitions are filled in
 parallel processes. In a data folder, the views are filled again in place, which needs the server to be stopped.
@@ -27,13 +27,25 @@ from mnemolog.runtime.settings.settings import Settings
 
 
 async def run(settings: Settings, options: argparse.Namespace) -> int:
-    """Run `status` or `rebuild`; return the exit code. Raises BadConfiguration, Unavailable."""
+    """Run a verb; return the exit code. Raises BadConfiguration, Unavailable."""
+    if options.verb == "drop-old":
+        return await _drop_earlier_views(settings)
     where = deployment(settings)
     if options.verb == "status":
         live, partitions = await where.read_view_status()
         return _print_status(partitions, live, as_json=options.json)
     with ProgressBar() as bar:
         return await where.rebuild_views(bar, options.jobs or os.cpu_count() or 1, accept=options.accept)
+
+
+async def _drop_earlier_views(settings: Settings) -> int:
+    if settings.runtime != "kafka":
+        sys.stdout.write("a data folder has no views of earlier releases\n")
+        return 0
+    from mnemolog.runtime.distributed.projecting import drop_earlier_views
+
+    sys.stdout.write(f"views of earlier releases are deleted, in partitions: {await drop_earlier_views(settings)}\n")
+    return 0
 
 
 def _print_status(partitions: Sequence[PartitionProgress], live: str, *, as_json: bool) -> int:
@@ -56,7 +68,8 @@ def add_projections(parser: argparse.ArgumentParser) -> None:
     rebuild.add_argument(
         "--jobs", type=int, metavar="N", help="number of parallel processes (default: one for each core)"
     )
-    for command, verb in ((status, "status"), (rebuild, "rebuild")):
+    drop = add_subcommand(group, "drop-old", "delete the views of earlier releases from Redis, after an upgrade")
+    for command, verb in ((status, "status"), (rebuild, "rebuild"), (drop, "drop-old")):
         add_common_options(command)
         add_runtime_option(command, "where they are")
         command.set_defaults(run=_run_projections, verb=verb)

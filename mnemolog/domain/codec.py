@@ -21,7 +21,7 @@ from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import SEALED, Fact
 from mnemolog.domain.values.outcomes import Accepted, Landed, Outcome, Reason, Rejected
-from mnemolog.domain.values.records import CommandRecord, FactRecord, OutcomeRecord, Position
+from mnemolog.domain.values.records import UNREADABLE_HEADER, CommandRecord, FactRecord, OutcomeRecord, Position
 from mnemolog.domain.values.schema import ID_LIMIT, NAME_LIMIT, TENANT_LIMIT, Command, Part, dump_given
 from mnemolog.domain.values.streams import fact_key
 from mnemolog.domain.values.times import from_text, to_text
@@ -83,8 +83,16 @@ def command_value(secret: bytes, target: Mapping[str, Any], parts: Sequence[Mapp
     return canonical_json.dumps({"secret": secret.hex(), "target": target, "parts": parts})
 
 
+def check_header_names(record: CommandRecord) -> None:
+    """Raise Malformed if the name of a header could not be decoded."""
+    if UNREADABLE_HEADER in record.headers:
+        message = "the name of a header is not UTF-8"
+        raise Malformed(message)
+
+
 def decode_command(record: CommandRecord) -> Envelope:
     """Read a command. Raises Malformed with a text for the sender, which repeats nothing of the command's content."""
+    check_header_names(record)
     try:
         identifier, tenant, actor = (record.headers[name] for name in ("ce_id", "tenant", "actor"))
         if (kind := COMMANDS.get(record.headers["ce_type"])) is None:
@@ -244,7 +252,8 @@ def decode_fact(record: FactRecord, *, linked: bool = True) -> Fact:
             record.offset,
         )
     except (KeyError, ValueError, TypeError) as error:
-        message = f"the fact {record.key} at offset {record.offset} cannot be read: {error!r}"
+        why = explain(error) if isinstance(error, ValidationError) else repr(error)
+        message = f"the fact {record.key} at offset {record.offset} cannot be read: {why}"
         raise Malformed(message) from error
 
 

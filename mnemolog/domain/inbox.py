@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 
 from mnemolog.domain import cloud_event
-from mnemolog.domain.codec import Envelope, trace_of
+from mnemolog.domain.codec import Envelope, check_header_names, trace_of
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.integrity.signatures import RESERVED, find_signature_flaw, proof_of
 from mnemolog.domain.routing import slot_of_command
@@ -34,6 +34,7 @@ def admit_record(record: CommandRecord, secret: bytes, rules: Rules) -> Envelope
     if len(record.value or b"") > COMMAND_LIMIT:
         return TOO_LARGE
     try:
+        check_header_names(record)
         tenant, event, command = _parse_event(record.value or b"")
     except Malformed as error:
         return Rejected(Reason.MALFORMED, str(error))

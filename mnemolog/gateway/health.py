@@ -18,6 +18,7 @@ from mnemolog.gateway.call import Call
 from mnemolog.gateway.console import files
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.errors import Failure
+from mnemolog.service.ports import WRITES
 
 _TEXT = "text/plain; version=0.0.4; charset=utf-8"
 CLOSED = {
@@ -78,12 +79,14 @@ async def home(call: Call) -> Response:
 async def ready(call: Call) -> Response:
     """Answer whether the server is ready, and if not, why.
 
-    A ready server also reports how far search is behind, and the last comparison of log and views.
+    A ready server also reports why writes fail, how far search is behind, and the last comparison of log and views.
     """
     reasons = await call.services.health.find_faults()
-    if reasons:
+    if reasons.keys() - {WRITES}:
         return answer({"status": "not ready", "reasons": dict(reasons)}, 503)
     report = Health(status="ready")
+    if reasons:
+        report["reasons"] = dict(reasons)
     if lag := call.services.health.explain_search_lag():
         report["behind"] = {"search": lag}
     if integrity := await call.services.health.describe_integrity():

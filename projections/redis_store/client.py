@@ -7,6 +7,7 @@ and because writes must not be repeated by automatic retries.
 2. After any failure, including a cancelled wait, the connection is closed, so a late reply is never taken for
    another's.
 3. A command that writes a batch is sent only once. If it is unknown whether it arrived, the checkpoint tells.
+4. Each new connection asks which server it has reached, so a restart or a failover is noticed before the next answer.
 
 Redis Cluster:
 
@@ -20,12 +21,14 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager
+import re
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
 
 from hiredis import pack_command
-from redis.asyncio import BlockingConnectionPool, Connection, Redis
+from redis.asyncio import BlockingConnectionPool, Connection, Redis, SSLConnection
 from redis.asyncio.connection import AbstractConnection
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
@@ -57,6 +60,32 @@ class Pool(BlockingConnectionPool):
             raise
 
 
+class RedirectedConnection(SSLConnection):
+    """A TLS connection to an address that a node of the cluster has named.
+
+    The certificate must be for that address, or for the configured name: managed clusters redirect to IP addresses
+    that their certificates do not have.
+    """
+
+    def __init__(self, *, configured_host: str, **settings: Any) -> None:
+        """`settings` are redis-py's."""
+        super().__init__(**settings)
+        self._names = [self.host, configured_host]
+
+    def _connection_arguments(self) -> Mapping[str, Any]:
+        return {**super()._connection_arguments(), "server_hostname": self._names[0]}
+
+    async def _connect(self) -> None:
+        try:
+            await super()._connect()  # type: ignore[no-untyped-call]
+        except ssl.SSLCertVerificationError:
+            self._names.reverse()
+            await super()._connect()  # type: ignore[no-untyped-call]
+
+
+_IDENTITY = re.compile(rb"^(?:run_id|master_replid):(\w+)", re.MULTILINE)
+
+
 class Client(Redis):
     """Connection pools for all known nodes."""
 
@@ -64,6 +93,10 @@ class Client(Redis):
         """`pool` connects to the first address. Pools for other nodes copy its settings."""
         super().__init__(connection_pool=pool)
         self._first = pool
+        self.servers_met = 0
+        """Rises whenever an address leads to another server than before, which may have older data."""
+        self._identities: dict[str, list[bytes]] = {}
+        pool.connection_kwargs["redis_connect_func"] = self._greet
         self._nodes: dict[tuple[str, int], BlockingConnectionPool] = {}
         self._slots: dict[int, BlockingConnectionPool] = {}
 
@@ -82,13 +115,29 @@ class Client(Redis):
         elif not isinstance(error, ResponseError):
             self._slots = {slot: node for slot, node in self._slots.items() if node is not pool}
 
+    async def _greet(self, connection: AbstractConnection) -> None:
+        """Log in, and note which server this is. One that does not tell counts as new."""
+        await connection.on_connect()
+        identity: list[bytes] = []
+        for section in ("server", "replication"):
+            await connection.send_command("INFO", section)
+            with suppress(ResponseError):
+                identity += _IDENTITY.findall(await connection.read_response())
+        address = repr(connection.repr_pieces())  # type: ignore[no-untyped-call]
+        if not identity or identity != self._identities.get(address):
+            self._identities[address] = identity
+            self.servers_met += 1
+
     def _get_node_pool(self, host: str, port: int) -> BlockingConnectionPool:
         first = self._first
         settings = {**first.connection_kwargs, "port": port}
         if host:  # empty means the same host
             settings["host"] = host
+        kind = first.connection_class
+        if kind is SSLConnection:
+            kind, settings["configured_host"] = RedirectedConnection, first.connection_kwargs.get("host", "localhost")
         if (host, port) not in self._nodes:
-            self._nodes[host, port] = Pool(first.max_connections, first.timeout, first.connection_class, **settings)
+            self._nodes[host, port] = Pool(first.max_connections, first.timeout, kind, **settings)
         return self._nodes[host, port]
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:  # noqa: FBT001 -- redis-py's signature

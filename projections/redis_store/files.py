@@ -22,7 +22,6 @@ from redis.exceptions import ResponseError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import Client, RedisTransport, Script
-from mnemolog.projections.redis_store.versions import live_key
 
 _log = logging.getLogger(__name__)
 _LOOK = 2.0
@@ -57,9 +56,8 @@ class RedisFiles:
     ) -> None:
         """`clock` returns µs, `pause` is the minimum time between rewrites in seconds; 0 switches them off."""
         self.trouble: str | None = None
-        base = live_key(app).rpartition(":")[0]
-        self._mark = f"{base}:dropped"
-        self._turn = f"{base}:rewriting"
+        self._mark = f"{app}:dropped"
+        self._turn = f"{app}:rewriting"
         self._wire = RedisTransport(client)
         self._clock = clock
         self._pause = pause

@@ -25,8 +25,16 @@ from mnemolog.projections.redis_store.packing import (
     unpack_fields,
     unpack_places,
 )
+from mnemolog.projections.views import VERSION
 
 _ARGUMENTS = 1000
+LAST_UNMARKED_RELEASE = 8
+"""Up to this `views.VERSION`, all releases used the same keys."""
+
+
+def name_release(app: str, release: int = VERSION) -> str:
+    """Return what the keys of a release's views begin with. So two releases can run side by side."""
+    return app if release <= LAST_UNMARKED_RELEASE else f"{app}:v{release}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,11 +44,12 @@ class PartitionKeys:
     app: str
     version: str
     partition: int
+    release: int = VERSION
 
     @property
     def prefix(self) -> str:
         """The common prefix of all keys."""
-        return f"{self.app}:{self.version}:{{p{self.partition}}}:"
+        return f"{name_release(self.app, self.release)}:{self.version}:{{p{self.partition}}}:"
 
     @property
     def checkpoint(self) -> str:

@@ -7,7 +7,8 @@
    would need less work here, but 2.5 times as much in Redis, which all partitions share.)
 2. A read also returns the checkpoint of the same moment. It is refused (Unavailable) if that is missing, or lower than
    the highest that this process has seen or was told (`expect`). So a Redis that was lost, flushed or restored from an
-   old dump is noticed, and no read is silently empty.
+   old dump is noticed, and no read is silently empty. Another process may have seen more: so when an answer comes from
+   a new server or a new filling of the views, the log is asked for its end, which is then expected.
 3. Pages without conditions continue after their last member, so rows that are added or removed meanwhile neither
    shorten nor repeat them.
 4. A store follows the live version of the views, partition by partition, unless it is pinned to one (`versions.py`).
@@ -17,7 +18,11 @@ Reads are short scripts (`scripts.py`). A long one is split into steps of limite
 
 from __future__ import annotations
 
+import asyncio
+import secrets
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Any, Literal
 
 from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row
@@ -29,12 +34,15 @@ from mnemolog.projections.redis_store.fitness import FitnessCheck
 from mnemolog.projections.redis_store.packing import pack_member, pack_name, stem_of, unpack_fields, unpack_member
 from mnemolog.projections.redis_store.plan import PartitionKeys, Plan
 from mnemolog.projections.redis_store.scripts import ATTACH, ATTACHMENTS, COUNT, NAMES, OFFSETS, PAGE, ROWS
-from mnemolog.projections.redis_store.versions import VersionTracker, parse_checkpoint, text_of
+from mnemolog.projections.redis_store.versions import VersionTracker, parse_checkpoint, parse_filling, text_of
 from mnemolog.projections.stores.matching import fits, trace
 
 _STEP = 500
 _STEP_BYTES = 1 << 20
 _ATTEMPTS = 10
+_LOG_SECONDS = 5.0
+_CATCH_UP_SECONDS, _CATCH_UP_PAUSE = 1.0, 0.02
+"""How long views may take to reach an end that the log has just named. Under load they are always a little behind."""
 
 
 class RedisStore:
@@ -50,16 +58,23 @@ class RedisStore:
         app: str = "mnemolog",
         version: str | None = None,
         dropping: Callable[[], Awaitable[None]] | None = None,
+        find_end: Callable[[int], Awaitable[int]] | None = None,
     ) -> None:
         """`app` is the deployment's name. With `version`, the store uses only that version.
 
-        `dropping` is called before and after rows are dropped (`files.py`).
+        `dropping` is called before and after rows are dropped (`files.py`). `find_end` asks the log for the end of a
+        partition.
         """
         self._wire = RedisTransport(client)
         self._versions = VersionTracker(self._wire, app, version)
         self._fitness = FitnessCheck(self._wire)
         self._seen: dict[int, int] = {}
         self._dropping = dropping
+        self._client = client
+        self._find_end = find_end
+        self._origins: dict[int, tuple[int, str]] = {}
+        """By partition, the server and the filling for which the log's end was asked."""
+        self._asking: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     def expect(self, partition: int, offset: int) -> None:
         """Refuse reads of a partition until its checkpoint has reached this fact offset; 0 for an empty log."""
@@ -100,7 +115,8 @@ class RedisStore:
                 answer = None if lost or isinstance(stored, str) else _judge_batch(stored, follows, checkpoint)
                 if answer == "applied":
                     start = stored.offset if isinstance(stored, Checkpoint) else 0
-                    if await _write(link, names, ops, start, checkpoint):
+                    following = text_of(checkpoint, parse_filling(text) or secrets.token_hex(4))
+                    if await _write(link, names, ops, start, following):
                         self.expect(partition, checkpoint.offset)
                         return "applied"
                     continue
@@ -249,13 +265,15 @@ class RedisStore:
         Only what was expected before the request counts: of two simultaneous reads, the later may be answered first.
         """
         for _ in range(_ATTEMPTS):
-            wanted = self._seen.get(partition)
+            wanted, known_origin = self._seen.get(partition), self._origins.get(partition)
             names = await self._versions.names(partition)
             await self._fitness.check(names.checkpoint)
             text, *answer = await ask(names)
             stored = parse_checkpoint(text)
             if isinstance(stored, str):
                 self._versions.follow(partition, stored)
+            elif self._find_end and (origin := (self._client.servers_met, parse_filling(text))) != known_origin:
+                await self._expect_end(partition, origin, self._find_end)
             elif wanted == 0 if stored is None else stored.offset >= (wanted or 0):
                 if stored is not None:
                     self.expect(partition, stored.offset)
@@ -266,6 +284,24 @@ class RedisStore:
                 message = f"the projection of partition {partition} is being refilled: it has {has}, {need}; try again"
                 raise Unavailable(message)
         raise _make_moving_error(partition)
+
+    async def _expect_end(
+        self, partition: int, origin: tuple[int, str], find_end: Callable[[int], Awaitable[int]]
+    ) -> None:
+        """Expect all that the log has now, and give the views a moment to show it. Raises Unavailable."""
+        try:
+            async with asyncio.timeout(_LOG_SECONDS), self._asking[partition]:
+                if self._origins.get(partition) == origin:
+                    return
+                self.expect(partition, end := await find_end(partition))
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_CATCH_UP_SECONDS):
+                        while end and (await self.checkpoint(partition) or redis_discard.DISCARDED).offset < end:  # noqa: ASYNC110 -- Redis tells nobody
+                            await asyncio.sleep(_CATCH_UP_PAUSE)
+                self._origins[partition] = origin
+        except TimeoutError:
+            message = f"Redis may have older views of partition {partition}, and the log does not tell its end"
+            raise Unavailable(message) from None
 
 
 class _Scan:
@@ -334,7 +370,7 @@ def _judge_batch(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint
     return "behind" if (stored.offset if stored else 0) < follows else "applied"
 
 
-async def _write(link: Link, names: PartitionKeys, ops: Sequence[Op], start: int, checkpoint: Checkpoint) -> bool:
+async def _write(link: Link, names: PartitionKeys, ops: Sequence[Op], start: int, checkpoint: str) -> bool:
     """Combine and write a batch; return False if the checkpoint has changed since it was watched at offset `start`."""
     keys = list(dict.fromkeys(op.key for op in ops if not isinstance(op, Append)))
     dropped = {op.key for op in ops if isinstance(op, Drop)}
@@ -347,7 +383,7 @@ async def _write(link: Link, names: PartitionKeys, ops: Sequence[Op], start: int
     plan = Plan(ops, stored, start)
     sizes = await link.ask(*(("ZCARD", names.index(index)) for index in plan.shrinking))
     commands = list(plan.commands(names, dict(zip(plan.shrinking, sizes, strict=True))))
-    return await link.transaction([*commands, ("SET", names.checkpoint, text_of(checkpoint))]) is not None
+    return await link.transaction([*commands, ("SET", names.checkpoint, checkpoint)]) is not None
 
 
 def _make_moving_error(partition: int) -> Unavailable:

@@ -1,6 +1,6 @@
 """Several versions of the projections in one Redis: which one is live, and how another one takes over.
 
-1. The key `{app}:live` names the live version of a deployment; without it, that is `FIRST`.
+1. The key `{app}:v{VERSION}:live` names the live version of a release's views; without it, that is `FIRST`.
 2. A partition is handed over by one transaction on two checkpoints in the same slot. The new version must have come as
    far as the old one, whose checkpoint becomes `find_successor` with the new version's name. Projectors and readers
    look at the checkpoint anyway, so none of them uses an abandoned version.
@@ -18,7 +18,8 @@ Discarded views (`discard`, `remove`) are refused at once, and deleted by the pr
 1. The checkpoint marks them as discarded, so readers are refused as if the partition had been lost.
 2. The first new batch is written after the last old key is deleted, even if a projector was interrupted in between.
 3. Keys are deleted in transactions that watch the checkpoint, so a late process never deletes new data.
-4. A checkpoint names the `VERSION` of the views. Those of an earlier release count as discarded.
+4. A checkpoint names the `VERSION` of the views, and their *filling*: a random name that they get with their first
+   batch. By it, readers notice views that were emptied and are being filled again.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START, Position
 from mnemolog.projections.redis_store.client import Link, RedisTransport, Script
-from mnemolog.projections.redis_store.plan import PartitionKeys
+from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
 from mnemolog.projections.views import VERSION
 
 SECONDS = 30.0
@@ -93,9 +94,15 @@ CURRENT = f" v{VERSION} "
 _STEP = 500
 
 
-def text_of(checkpoint: Checkpoint) -> str:
+def text_of(checkpoint: Checkpoint, filling: str = "-") -> str:
     """Return a checkpoint as it is stored."""
-    return f"{checkpoint.offset}{' ' if checkpoint == DISCARDED else CURRENT}{checkpoint.position}"
+    between = " " if checkpoint == DISCARDED else f"{CURRENT}{filling} "
+    return f"{checkpoint.offset}{between}{checkpoint.position}"
+
+
+def parse_filling(text: bytes | None) -> str:
+    """Return the name of the filling that a stored checkpoint belongs to; empty if there is none."""
+    return (text or b"").decode().partition(CURRENT)[2].rpartition(" ")[0]
 
 
 def parse_checkpoint(text: bytes | None) -> Checkpoint | str | None:
@@ -120,12 +127,12 @@ def _get_offset(checkpoint: Checkpoint | None) -> int:
     return checkpoint.offset if checkpoint else 0
 
 
-def live_key(app: str) -> str:
+def live_key(app: str, release: int = VERSION) -> str:
     """Return the key that names the live version. Raises ValueError if the name is not allowed in keys."""
     if not re.fullmatch(r"[A-Za-z0-9._-]+", app):
         message = f"a deployment's name may have only letters, digits, '.', '-' and '_', not {app!r}"
         raise ValueError(message)
-    return f"{app}:live"
+    return f"{name_release(app, release)}:live"
 
 
 class VersionTracker:
@@ -175,7 +182,8 @@ class RedisVersions:
 
     def lock_rebuild(self) -> AbstractAsyncContextManager[None]:
         """Lock out other rebuilds. Raises Unavailable if one is running."""
-        return hold_lease(self._wire, f"{self._app}:rebuild", self.rebuild, "a rebuild of the projections")
+        key = f"{name_release(self._app)}:rebuild"
+        return hold_lease(self._wire, key, self.rebuild, "a rebuild of the projections")
 
     async def live(self) -> str:
         """Return the live version."""
@@ -214,7 +222,7 @@ class RedisVersions:
         if version == await self.live():
             message = f"version {version} of the projections is live"
             raise ValueError(message)
-        pattern, gone = f"{self._app}:{version}:*", 0
+        pattern, gone = f"{name_release(self._app)}:{version}:*", 0
         for node in self._wire.nodes(
             PartitionKeys(self._app, version, partition).checkpoint for partition in partitions
         ):

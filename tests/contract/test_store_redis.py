@@ -21,7 +21,7 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.redis_store import versions
 from mnemolog.projections.redis_store.client import Link, RedisCommand, RedisTransport, connect
-from mnemolog.projections.redis_store.plan import PartitionKeys
+from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
 from mnemolog.projections.redis_store.store import RedisStore
 from tests import wishes
 from tests.contract.test_store import at, story, write
@@ -114,8 +114,8 @@ async def test_every_call_stays_in_one_slot(corner: Corner) -> None:
     async for words in _heard(reader, "the end"):
         seen.add(words[0].upper())
         for word in words[1:]:
-            if word.startswith(f"{corner.app}:1:"):
-                slots.setdefault(word.split(":")[2], set()).add(key_slot(word.encode()))
+            if word.startswith(f"{name_release(corner.app)}:1:"):
+                slots.setdefault(word.split(":")[3], set()).add(key_slot(word.encode()))
     writer.close()
     await writer.wait_closed()
     assert {"MSET", "ZADD", "ZREM", "UNLINK", "WATCH", "EXEC", "GET", "ZRANGE"} <= seen
@@ -200,7 +200,10 @@ async def test_what_has_been_seen_is_never_unseen(corner: Corner) -> None:
     await writer.apply(0, 0, [Put("a", {"t": "x"}), Rank("a", "f", "i", 1)], at(5))
     assert await reader.count(0, "i") == 1
     wire = corner.wire()
-    for damage in (("SET", f"{corner.app}:1:{{p0}}:at", "4 0:2"), ("DEL", f"{corner.app}:1:{{p0}}:at")):
+    for damage in (
+        ("SET", PartitionKeys(corner.app, "1", 0).checkpoint, "4 0:2"),
+        ("DEL", PartitionKeys(corner.app, "1", 0).checkpoint),
+    ):
         await wire.ask(damage)
         match = [Match("t", "x")]
         for ask in (reader.rows(0, ["a"]), reader.page(0, "i"), reader.count(0, "i"), reader.read_checkpoint(0)):
@@ -440,7 +443,7 @@ async def test_a_dropped_row_leaves_no_key_behind(corner: Corner) -> None:
     )
     assert len(await corner.keys()) == 8
     await write(store, Drop("a"), Drop("b"), Drop("c"))
-    assert await corner.keys() == [f"{corner.app}:1:{{p0}}:at"]
+    assert await corner.keys() == [PartitionKeys(corner.app, "1", 0).checkpoint]
     await store.close()
 
 

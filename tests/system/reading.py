@@ -1,17 +1,32 @@
 """One person's data, written over routes that every release has, and a request for each route that reads."""
 
 import contextlib
+import io
 import os
 import subprocess
 import sys
+import tarfile
 import time
+from pathlib import Path
 
 import httpx
+import pytest
 
 from tests.servers_redis import free_port
 
 LATER = "2099-01-01T00:00:00Z"
 ANN = {"agentID": "assistant", "invokerID": "ann"}
+
+
+def unpack_release(commit, folder):
+    """Return a folder with the source of a release, from git's history."""
+    command = ["git", "archive", commit, "mnemolog", "producers", "projections", "workers"]
+    archive = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"this checkout lacks the commit {commit}")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(folder, filter="data")
+    return folder
 
 
 @contextlib.contextmanager

@@ -137,7 +137,7 @@ def test_a_changed_row_in_redis_is_found(
 
     async def change() -> str:
         client = redis_wire.connect(shared_redis())
-        (row, *_) = await client.keys(f"{cluster.prefix}mnemolog:1:*:r:acme/memory/*")
+        (row, *_) = await client.keys(f"{cluster.prefix}mnemolog:v*:1:*:r:acme/memory/*")
         assert isinstance(row, bytes)
         await client.set(row, forged(await client.get(row), content="forged"))
         await client.aclose(close_connection_pool=True)

@@ -260,6 +260,9 @@ def test_gateways_outlive_their_servers(deployment: Deployment, caller: Caller) 
     if broker is not None:
         broker.kill()
         assert caller.add("into the void").status_code == 504
+        until(lambda: "writes" in caller.other.get("/health/ready").json().get("reasons", ()), pause=0.5)
+        assert caller.other.get("/health/ready").status_code == 200
+        assert caller.other.get(f"/v1/memories({before[0]})").status_code == 200
         broker.start()
         before += [_sooner_or_later(caller, on, "kafka").json()["id"] for on in (caller.one, caller.other)]
     deployment.ready()

@@ -211,10 +211,10 @@ async def test_guarantee_2_a_transaction_that_the_broker_refuses_leaves_nothing(
     log = KafkaLog(cluster)
     await log.start()
     await log.take(1)
-    facts = tuple(FactRecord(f"s@{n}", {"stream": "s"}, b"v") for n in range(3))
+    facts = tuple(FactRecord(f"t/s@{n}", {"stream": "s"}, b"v") for n in range(3))
     outcomes = (OutcomeRecord("c", b"{}"),)
     whole = Transaction(Position(0, 1), "c", control=False, facts=facts, outcomes=outcomes)
-    huge = FactRecord("s@3", {"stream": "s"}, bytes(9 * MIB))
+    huge = FactRecord("t/s@3", {"stream": "s"}, bytes(9 * MIB))
     with pytest.raises(Unavailable, match="MessageSizeTooLarge"):
         await log.commit(1, replace(whole, facts=(*facts, huge)))
     assert await everything(log, "facts", 1) == []
@@ -222,7 +222,7 @@ async def test_guarantee_2_a_transaction_that_the_broker_refuses_leaves_nothing(
     with pytest.raises(Fenced):
         await log.commit(1, whole)
     await log.take(1)
-    large = FactRecord("s@3", {"stream": "s"}, bytes(3 * MIB))
+    large = FactRecord("t/s@3", {"stream": "s"}, bytes(3 * MIB))
     end = await log.commit(1, replace(whole, facts=(*facts, large), dead_letters=(DeadLetter("k", "why"),)))
     read = await everything(log, "facts", 1)
     assert [(r.key, r.value) for r in read] == [(r.key, r.value) for r in (*facts, large)]
@@ -236,7 +236,7 @@ async def test_a_transaction_that_was_cancelled_is_not_there_and_blocks_nobody(c
     """Whatever the moment: all or nothing, and who takes the partition next sees which."""
     log = KafkaLog(cluster)
     await log.start()
-    facts = tuple(FactRecord(f"s@{n}", {"stream": "s"}, b"v" * 1_000) for n in range(50))
+    facts = tuple(FactRecord(f"t/s@{n}", {"stream": "s"}, b"v" * 1_000) for n in range(50))
     for pause in (0.0, 0.001, 0.003, 0.01):
         await log.take(0)
         before = await log.end(0)
@@ -468,11 +468,11 @@ def test_scattered_reads_fetch_little_and_leave_nothing(cluster, monkeypatch):
     async def read():
         log = KafkaLog(cluster)
         await log.take(0)
-        facts = tuple(FactRecord(str(n), {}, bytes(1_000)) for n in range(4_000))
+        facts = tuple(FactRecord(f"t/s@{n}", {}, bytes(1_000)) for n in range(4_000))
         await log.commit(0, Transaction(Position(0, 1), "c", control=False, facts=facts))
         for offset in range(0, 4_000, 200):
             for near in (offset, offset + 2):
-                assert [fact.key for fact in await log.facts(0, near, 1)] == [str(near)]
+                assert [fact.key for fact in await log.facts(0, near, 1)] == [f"t/s@{near}"]
         assert sum(fetched) < 25 * 65_536
         for _ in range(5):  # each round abandons what was fetched ahead
             await log.facts(0, 0, 500)

@@ -12,6 +12,7 @@ import redis
 
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.gateway.app import operations
+from mnemolog.projections.redis_store.plan import PartitionKeys
 from tests.servers_redis import RedisServer
 from tests.system.reading import list_reads, running, serving, store_ann, store_session, write
 from tests.waiting import until
@@ -116,7 +117,8 @@ def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
         large = measure_all()
         projector.terminate()
         projector.wait()
-        client.delete(f"{prefix}mnemolog:1:{{p{(slot_of('local', 'assistant', 'ann') + 1) % PARTITIONS}}}:at")
+        other = (slot_of("local", "assistant", "ann") + 1) % PARTITIONS
+        client.delete(PartitionKeys(f"{prefix}mnemolog", "1", other).checkpoint)
         statuses = [http.get(path).status_code for path in ("/people", f"/memories/{ids['memory']}", "/health/ready")]
         assert statuses == [503, 200, 200], "a lost partition stops no other"
     allowed = {name: Cost(cost.commands * 2 + 60, 0, cost.sent * 1.5 + 300_000) for name, cost in small.items()}

@@ -31,7 +31,7 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.producers import NotAllowed, Publisher, TopicMissing
 from mnemolog.runtime.distributed.qdrant import group
-from mnemolog.runtime.distributed.worker import MonitoredWork, WorkerRole
+from mnemolog.runtime.distributed.role import MonitoredWork, WorkerRole
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import kafka_options

@@ -1,31 +1,20 @@
 """What an earlier release has written gives the same answers now. That release's own code runs, from git's history."""
 
-import io
 import shutil
-import subprocess
-import tarfile
 import uuid
-from pathlib import Path
 
 import pytest
 import redis
 
 from tests.servers_redis import RedisServer
-from tests.system.reading import list_reads, run, running, send, serving, store_ann, write
+from tests.system.reading import list_reads, run, running, send, serving, store_ann, unpack_release, write
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(scope="module", params=["fd3f048", "f761e94"])
 def release(request, tmp_path_factory):
-    command = ["git", "archive", request.param, "mnemolog", "producers", "projections", "workers"]
-    archive = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip(f"this checkout lacks the commit {request.param}")
-    source = tmp_path_factory.mktemp(request.param)
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(source, filter="data")
-    return source
+    return unpack_release(request.param, tmp_path_factory.mktemp(request.param))
 
 
 def record_answers(http, release):
@@ -93,5 +82,6 @@ def test_redis_is_upgraded_by_projectors_or_by_a_rebuild(release, rebuild, kafka
             assert "version 2 is live" in run(None, "projections", "rebuild", **settings)
         with running(None, "worker", "all", **settings), serving(None, "--no-auth", **settings) as http:
             check_answers(http, answers)
+        run(None, "projections", "drop-old", **settings)
         assert {client.type(key) for key in client.keys("*}:r:*")} == {b"string"}
     assert "nothing differs" in run(None, "audit", "verify", "--jobs", "1", **settings)

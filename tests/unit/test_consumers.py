@@ -31,3 +31,8 @@ def test_a_newer_type_is_passed_on_and_a_foreign_record_is_refused():
     assert (change.payload, change.fields["content"]) == (None, "tea")
     with pytest.raises(Malformed, match="no record of"):
         decode_record(key, value, None)
+
+
+@pytest.mark.parametrize("key", [b"ann@example.org", "position", b"\xff", None])
+def test_a_record_that_is_no_fact_is_passed_over(key):
+    assert decode_record(key, b'{"specversion": "1.0"}', [("ce_id", b"\xff")]) is None

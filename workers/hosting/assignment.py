@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import NamedTuple
 
 from mnemolog.workers.hosting.balancing import Member, Share
-from mnemolog.workers.hosting.membership import Membership
+from mnemolog.workers.hosting.membership import Membership, Positions
 from mnemolog.workers.log.kafka_cluster import Cluster
 
 _log = logging.getLogger(__name__)
@@ -37,7 +37,13 @@ class Assignment:
     """One role's share of a topic's partitions. A host calls `run`, and `stop` to end it."""
 
     def __init__(
-        self, cluster: Cluster, topic: str, role: str, work: PartitionWork, handover: Handover | None = None
+        self,
+        cluster: Cluster,
+        topic: str,
+        role: str,
+        work: PartitionWork,
+        handover: Handover | None = None,
+        positions: Positions = dict,
     ) -> None:
         """Share the partitions of `topic` among all processes of `role`, and run `work` for each assigned one."""
         self._group = cluster.group(role)
@@ -54,6 +60,7 @@ class Assignment:
         self._leaving = False
         self._leave_heard, self._handed_over = asyncio.Event(), asyncio.Event()
         self._membership = Membership(cluster, topic, self._group, self._report, self._settled.clear, self.take_over)
+        self._membership.positions = positions
 
     @property
     def waiting(self) -> str:

@@ -1,9 +1,10 @@
-"""Be a member of a consumer group, which only distributes partitions: it reads no records and commits no offsets.
+"""Be a member of a consumer group, which distributes partitions. The member reads no records.
 
 1. The member has a thread and an event loop of its own, so that heartbeats are sent however busy the process is. It
    polls only while the process's loop still turns: one that hangs leaves the group.
 2. If Kafka names no coordinator for the group, the client asks forever without a word: `waiting` says what is wrong.
 3. The protocol is aiokafka's `sticky` with our report appended, so members of earlier releases can be in the group.
+4. It commits its role's positions, so that Kafka's tools show the lag. No role ever starts from these offsets.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener, TopicPartition
 from aiokafka.cluster import ClusterMetadata
 from aiokafka.coordinator.assignors.sticky.sticky_assignor import StickyAssignorUserDataV1
 from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment, ConsumerProtocolMemberMetadata
+from aiokafka.errors import KafkaError
 
 from mnemolog.workers.hosting.balancing import Member, Share, plan_shares
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go, with_timeout
@@ -32,6 +34,10 @@ _POLL = 5.0
 _HANGING = 120.0
 _PATIENCE = 40.0
 _WAITING = "waits for its share of the partitions"
+_COMMIT_SECONDS = 2.0
+
+Positions = Callable[[], Mapping[int, int]]
+"""Returns, by partition, the first offset that is not handled yet. It is called in the member's thread."""
 
 
 class Assignor:
@@ -107,6 +113,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         self._assignor = Assignor(self._topic, report)
         self._on_rebalance, self._on_share = on_rebalance, on_share
         self._led = 0.0
+        self._committed: dict[TopicPartition, int] = {}
+        self.positions: Positions = dict
         self.waiting = _WAITING
         """What it waits for while it has no share."""
 
@@ -136,6 +144,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
     def on_partitions_assigned(self, assigned: Iterable[TopicPartition]) -> None:
         """Pass the new share on."""
         self._consumer.pause(*assigned)
+        self._committed = {}
         self._home.call_soon_threadsafe(self._on_share, self._assignor.share, self._assignor.reported)
 
     def _call(self, callback: Callable[[], object]) -> None:
@@ -151,11 +160,13 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         self._consumer.subscribe([self._topic], listener=self)
         self._led = time.monotonic()
         polling = asyncio.create_task(self._poll())
+        committing = asyncio.create_task(self._commit_positions())
         try:
             while not (await asyncio.wait([polling], timeout=_POLL))[0]:
                 self._check_coordinator()
             await polling
         finally:
+            committing.cancel()
             polling.cancel()
             await let_go(self._consumer.stop)
 
@@ -168,6 +179,19 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
             self._home.call_soon_threadsafe(self._call, alive.set)
             await asyncio.sleep(_POLL)
             await alive.wait()
+
+    async def _commit_positions(self) -> None:
+        while True:
+            await asyncio.sleep(_COMMIT_SECONDS)
+            known = self.positions()
+            offsets = {at: known[at.partition] for at in self._consumer.assignment() if at.partition in known}
+            if offsets and offsets != self._committed:
+                try:
+                    await self._consumer.commit(offsets)
+                except KafkaError as error:  # A rebalance is the usual reason, and the next round makes up for it.
+                    _log.debug("%s did not commit its positions: %r", self._group, error)
+                else:
+                    self._committed = offsets
 
     def _check_coordinator(self) -> None:
         """Notice that nobody coordinates the group, and say it once."""

@@ -6,6 +6,7 @@
 4. Times are the broker's, in whole milliseconds, and may go back: `decide` makes them rise in each stream.
 5. `forget` does nothing here: commands go when the retention time of their topic ends, which is part of the time that
    an erasure may take. Facts go when Kafka's cleaner meets their null records.
+6. Records of the fact topic that are no facts, or that the operator has set aside, are passed over and noted.
 
 Each role of a process has a `KafkaLog` of its own: two roles would move each other's readers.
 """
@@ -14,14 +15,16 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Sequence
+from functools import partial
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError, MessageSizeTooLargeError
 
 from mnemolog.domain.values.errors import Fenced, Malformed, Unavailable
-from mnemolog.domain.values.records import CommandRecord, FactRecord, OutcomeRecord, Transaction
-from mnemolog.domain.values.topics import COMMANDS, FACTS, OUTCOMES
+from mnemolog.domain.values.records import CommandRecord, FactRecord, OutcomeRecord, Transaction, is_stray
+from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, OUTCOMES
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 from mnemolog.workers.log.kafka_reader import Reader
 from mnemolog.workers.log.kafka_records import (
@@ -32,7 +35,7 @@ from mnemolog.workers.log.kafka_records import (
     headers_of,
     outcome_of,
 )
-from mnemolog.workers.log.kafka_topics import inspect
+from mnemolog.workers.log.kafka_topics import fetch_topics, inspect
 from mnemolog.workers.log.kafka_transaction import Writer
 
 USED = frozenset({COMMANDS, FACTS, OUTCOMES})
@@ -40,6 +43,8 @@ USED = frozenset({COMMANDS, FACTS, OUTCOMES})
 _MARKERS = 30.0
 _MARKER_PAUSE = 0.001
 """Seconds to wait for the markers of an own transaction, and between two checks."""
+_NOTED_STRAYS = 1_000
+_LETTERS_AT_ONCE = 2_000
 
 
 class KafkaLog:
@@ -54,6 +59,7 @@ class KafkaLog:
         self._readers: dict[tuple[str, int], Reader] = {}
         self._writers: dict[int, Writer] = {}
         self._ends: dict[tuple[str, int], int] = {}
+        self._strays: dict[int, set[int]] = defaultdict(set)
 
     async def start(self, needed: frozenset[str] = USED) -> None:
         """Connect, and check that the `needed` topics exist and lose nothing. Raises Unavailable."""
@@ -165,6 +171,29 @@ class KafkaLog:
         """Return at most `limit` outcomes from offset `start` on, with offsets; wait a little if there are none."""
         return [outcome_of(record) for record in await self._read(OUTCOMES, partition, start, limit)]
 
+    # ---- what is neither a command nor a fact ------------------------------------------------------------------------
+
+    def list_strays(self, partition: int) -> Sequence[int]:
+        """Return the offsets of the fact topic that reads have passed over so far; at most a thousand."""
+        return sorted(self._strays[partition])
+
+    async def find_dead_letters(self, partition: int) -> set[str]:
+        """Return the keys of a partition's dead letters; none if this user may not see them. Raises Unavailable."""
+        keys: set[str] = set()
+        if await fetch_topics(self._cluster, [DEAD_LETTERS]):
+            start, end = await self.bounds(partition, DEAD_LETTERS)
+            while start < end and (page := await self._read(DEAD_LETTERS, partition, start, _LETTERS_AT_ONCE)):
+                keys.update((letter.key or b"").decode("utf-8", "replace") for letter in page)
+                start = page[-1].offset + 1
+        return keys
+
+    def _admit_fact(self, partition: int, record: FetchedRecord) -> bool:
+        if not is_stray(record.key, record.headers) and (partition, record.offset) not in self._cluster.skipped:
+            return True
+        if len(self._strays[partition]) < _NOTED_STRAYS:
+            self._strays[partition].add(record.offset)
+        return False
+
     # ---- the sequencer -----------------------------------------------------------------------------------------------
 
     async def take(self, partition: int) -> None:
@@ -197,7 +226,8 @@ class KafkaLog:
     async def _read(self, topic: str, partition: int, start: int, limit: int) -> Sequence[FetchedRecord]:
         reader = self._readers.get((topic, partition))
         if reader is None:
-            reader = self._readers[topic, partition] = Reader(self._cluster, topic, partition)
+            admit = partial(self._admit_fact, partition) if topic == FACTS else None
+            reader = self._readers[topic, partition] = Reader(self._cluster, topic, partition, admit)
         return await reader.read(start, limit, self._ends.get((topic, partition), 0))
 
     async def _get_consumer(self) -> AIOKafkaConsumer:

@@ -51,6 +51,8 @@ class Cluster:
     options: Mapping[str, Any] = field(default_factory=dict, repr=False)
     session: int = 6
     """Seconds without a heartbeat after which a group gives a member's partitions to others."""
+    skipped: frozenset[tuple[int, int]] = frozenset()
+    """Partition and offset of the damaged facts that the operator has told all readers to pass over."""
 
     def __post_init__(self) -> None:
         """Prepare the client library."""

@@ -5,6 +5,7 @@
    has written the markers, and then asks the client to repeat the start of the next one.
 3. A fetch that is not read to its end is freed at once. It and its generator refer to each other, so each seek would
    keep up to 1 MiB until the cycle collector runs, which is rare in our processes.
+4. A header's name that is not UTF-8 does not make its batch unreadable (`kafka_batches`).
 """
 
 from __future__ import annotations
@@ -14,11 +15,13 @@ from functools import cache, partial
 
 from aiokafka import client
 from aiokafka.admin import client as admin
+from aiokafka.consumer import fetcher
 from aiokafka.consumer.fetcher import PartitionRecords
 from aiokafka.producer import sender
 from aiokafka.protocol.metadata import MetadataRequest
 
 from mnemolog.domain.values.errors import MnemologError
+from mnemolog.workers.log.kafka_batches import TolerantRecords
 
 
 @cache
@@ -27,6 +30,7 @@ def patch_aiokafka() -> None:
     for module in (client, admin):
         _replace(module, "MetadataRequest", partial(MetadataRequest, allow_auto_topic_creation=False))
     _replace(sender, "BACKOFF_OVERRIDE", 0.001)
+    _replace(fetcher, "MemoryRecords", TolerantRecords)
     unpack = PartitionRecords._unpack_records  # noqa: SLF001 -- the generator of the cycle
     _replace(PartitionRecords, "_unpack_records", lambda fetch: unpack(weakref.proxy(fetch)))
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import time
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from weakref import WeakValueDictionary
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
@@ -45,8 +45,11 @@ _turns: WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakValue
 class Reader:
     """A consumer of one partition. Reads from several tasks run one after the other."""
 
-    def __init__(self, cluster: Cluster, topic: str, partition: int) -> None:
-        """Remember the partition; the first read connects."""
+    def __init__(
+        self, cluster: Cluster, topic: str, partition: int, admit: Callable[[FetchedRecord], bool] | None = None
+    ) -> None:
+        """The first read connects. Records that `admit` refuses are passed over, as markers are."""
+        self._admit = admit
         self._cluster = cluster
         self._at = TopicPartition(cluster.topic(topic), partition)
         self._consumer: AIOKafkaConsumer | None = None
@@ -115,7 +118,7 @@ class Reader:
             found = await consumer.getmany(self._at, timeout_ms=0 if reused else wait)
             reused, size = False, min(2 * size, FETCH_BYTES)
             if found:
-                records += found[self._at]
+                records += filter(self._admit, found[self._at]) if self._admit else found[self._at]
                 self._fetched_at = time.monotonic()
             waited, position = time.monotonic() - begun, await consumer.position(self._at)
             answered = waited >= self._cluster.poll and consumer.last_poll_timestamp(self._at) != before

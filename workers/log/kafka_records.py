@@ -15,6 +15,7 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.records import (
     CONTROL_KEY,
+    UNREADABLE_HEADER,
     CommandRecord,
     DeadLetter,
     FactRecord,
@@ -24,6 +25,8 @@ from mnemolog.domain.values.records import (
 from mnemolog.domain.values.topics import DEAD_LETTERS, FACTS, OUTCOMES
 
 _MICROSECONDS = 1_000
+_HEADER_BYTES = 1 << 20
+"""Where a command's header is cut. Its id is written again with its outcome, which must fit into a record."""
 
 
 class FetchedRecord(Protocol):
@@ -54,14 +57,16 @@ def headers_of(headers: Mapping[str, str]) -> list[tuple[str, bytes]]:
     return [(name, text.encode()) for name, text in headers.items()]
 
 
-def _decode_headers(headers: Iterable[tuple[str, bytes | None]], errors: str) -> dict[str, str]:
-    return {name: (raw or b"").decode("utf-8", errors) for name, raw in headers}
+def _decode_headers(
+    headers: Iterable[tuple[str, bytes | None]], errors: str, most: int | None = None
+) -> dict[str, str]:
+    return {name: (raw or b"")[:most].decode("utf-8", errors) for name, raw in headers}
 
 
 def command_of(record: FetchedRecord) -> CommandRecord:
     """Convert a record of the command topic, whoever wrote it. Its time is the broker's (LogAppendTime)."""
     key = (record.key or b"").decode("utf-8", "replace")
-    headers = _decode_headers(record.headers, "replace")
+    headers = _decode_headers(record.headers, "replace", _HEADER_BYTES)
     return CommandRecord(key, headers, record.value, record.offset, record.timestamp * _MICROSECONDS)
 
 
@@ -69,10 +74,16 @@ def fact_of(record: FetchedRecord) -> FactRecord:
     """Convert a record of the fact topic. Raises Corrupt if it is not valid UTF-8: no sequencer has written it."""
     try:
         key = (record.key or b"").decode()
-        return FactRecord(key, _decode_headers(record.headers, "strict"), record.value, record.offset)
+        headers = _decode_headers(record.headers, "strict")
     except UnicodeDecodeError as error:
-        message = f"the record at offset {record.offset} of the fact topic was not written by a sequencer: {error}"
-        raise Corrupt(message) from error
+        raise _make_encoding_error(record) from error
+    if UNREADABLE_HEADER in headers:
+        raise _make_encoding_error(record)
+    return FactRecord(key, headers, record.value, record.offset)
+
+
+def _make_encoding_error(record: FetchedRecord) -> Corrupt:
+    return Corrupt(f"the fact at offset {record.offset} was not written by a sequencer: key or headers are not UTF-8")
 
 
 def outcome_of(record: FetchedRecord) -> tuple[int, OutcomeRecord]:

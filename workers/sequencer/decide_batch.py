@@ -29,7 +29,7 @@ from mnemolog.domain.fold import evolve
 from mnemolog.domain.inbox import make_dead_letter, parse_origin
 from mnemolog.domain.values.errors import Corrupt, Malformed, Unavailable
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.ids import partition_of
+from mnemolog.domain.values.ids import SLOTS, partition_of
 from mnemolog.domain.values.outcomes import Accepted, Landed, Outcome, Reason, Rejected
 from mnemolog.domain.values.records import (
     CommandRecord,
@@ -207,7 +207,12 @@ def _prefetch_state(state: State, records: Sequence[CommandRecord], envelopes: I
     2. The memories of which the commands erase facts, with these facts and the acceptances that they came from. A
        memory has few facts. Sessions and spaces have many, but their facts are read in ranges anyway.
     """
-    erased = {name: envelope.slot for envelope in envelopes for name in _list_erased_memories(state, envelope)}
+    erased = {
+        name: envelope.slot
+        for envelope in envelopes
+        if 0 <= envelope.slot < SLOTS  # A publisher may have sent any number.
+        for name in _list_erased_memories(state, envelope)
+    }
     state.expect(identify_commands(records), erased)
 
 

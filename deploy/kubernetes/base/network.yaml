@@ -34,6 +34,7 @@ spec:
       ports: [{protocol: TCP, port: 8081}]
 ---
 # DNS, and the servers. Limit the latter to your addresses in an overlay. Port 4318 is for traces (OTLP over HTTP).
+# Managed services use 9093 to 9098 for Kafka, and 6380 for Redis.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -47,8 +48,8 @@ spec:
             matchLabels: {kubernetes.io/metadata.name: kube-system}
       ports: [{protocol: UDP, port: 53}, {protocol: TCP, port: 53}]
     - ports:
-        - {protocol: TCP, port: 9092}
-        - {protocol: TCP, port: 6379}
+        - {protocol: TCP, port: 9092, endPort: 9098}
+        - {protocol: TCP, port: 6379, endPort: 6380}
         - {protocol: TCP, port: 6333}
         - {protocol: TCP, port: 4318}
 ---
@@ -64,14 +65,15 @@ spec:
   egress:
     - ports: [{protocol: TCP, port: 443}]
 ---
-# Extraction and gateways ask a language model (MNEMOLOG_EXTRACT_URL). Limit this to its address in an overlay.
+# Extraction, vectors and gateways ask models (MNEMOLOG_EXTRACT_URL, MNEMOLOG_EMBED_URL). Limit this to their addresses in an overlay.
+# If Kafka's login needs a token endpoint, allow that address for all pods.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: language-model
 spec:
   podSelector:
-    matchExpressions: [{key: app.kubernetes.io/component, operator: In, values: [extraction, gateway]}]
+    matchExpressions: [{key: app.kubernetes.io/component, operator: In, values: [extraction, vectors, gateway]}]
   policyTypes: [Egress]
   egress:
     - ports: [{protocol: TCP, port: 443}]

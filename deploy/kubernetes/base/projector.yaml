@@ -2,16 +2,18 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: projector
-  labels: {app.kubernetes.io/component: projector}
+  # The version of the views lets rollout.sh keep the projectors of the last release running beside these.
+  labels: {app.kubernetes.io/component: projector, mnemolog/views: v9}
 spec:
   replicas: 2
+  progressDeadlineSeconds: 86400  # a projector is not ready before it has filled its views
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   selector:
-    matchLabels: {app.kubernetes.io/component: projector}
+    matchLabels: {app.kubernetes.io/component: projector, mnemolog/views: v9}
   template:
     metadata:
-      labels: {app.kubernetes.io/component: projector}
+      labels: {app.kubernetes.io/component: projector, mnemolog/views: v9}
     spec:
       serviceAccountName: mnemolog
       automountServiceAccountToken: false

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from mnemolog.audit.log_reader import Differences, Facts, pages, retry_if_disturbed
+from mnemolog.audit.log_reader import Differences, Facts, OpenLog, pages, retry_if_disturbed
 from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
 from mnemolog.audit.verification.rederivation import ChainSummary, Derivation, DerivationCounts, FoldedState, SlotShare
 from mnemolog.audit.verification.stores import FoldedViews, Project, compare, fold_to
@@ -32,7 +32,10 @@ class SlotHead:
 
 @dataclass(slots=True)
 class PartitionReport:
-    """The result for one partition. `heads` are, by slot, the number of facts and the root as hex."""
+    """The result for one partition. `heads` are, by slot, the number of facts and the root as hex.
+
+    `strays` are the offsets of records that are no facts.
+    """
 
     partition: int
     found: Differences = field(default_factory=Differences)
@@ -41,6 +44,7 @@ class PartitionReport:
     folded: int = 0
     rows: int | None = None
     heads: dict[int, tuple[int, str]] = field(default_factory=dict)
+    strays: Sequence[int] = ()
 
 
 class ParallelVerifier(Protocol):
@@ -95,6 +99,8 @@ async def walk_chains(log: Facts, partition: int, check: Check) -> tuple[Partiti
         elif walk.root(head.slot, head.facts) != head.root:
             result.found.wrong(f"slot {head.slot}: its first {head.facts} facts do not match {head.name}")
     result.facts = walk.facts
+    if isinstance(log, OpenLog):
+        result.strays = log.list_strays(partition)
     result.heads = {slot: (size, root.hex()) for slot, (size, root) in now.items()}
     sizes = {slot: size for slot, (size, _) in now.items()}
     return result, ChainSummary(walk.end, walk.position, walk.last, sizes, walk.holes())

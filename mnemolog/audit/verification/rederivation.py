@@ -8,6 +8,7 @@
    that removed any of them. From there on the state is right again (the law of holes). Facts folded in this way are
    counted.
 4. A decision never needs another slot, so a partition's slots can be divided among processes, each with its own state.
+5. A command that has a dead letter and no facts stays refused: a sequencer of an earlier release could not read it.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Protocol
 
-from mnemolog.audit.log_reader import Differences, Facts, pages
+from mnemolog.audit.log_reader import Differences, Facts, OpenLog, pages
 from mnemolog.domain.aggregates.state import Delta, StateReader
 from mnemolog.domain.codec import decode_command, decode_fact
 from mnemolog.domain.decider import Sealed, decide
@@ -31,8 +32,10 @@ from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CONTROL_KEY, START, CommandRecord, FactRecord, Position, identify_commands
 from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.topics import COMMANDS
 
 _PAGE = 500
+_KEY_DIGITS = 10
 _SAVE_AT = 20_000
 """Rarely, so that a stream that changes twice is saved once; but unsaved state stays below about 30 MB."""
 
@@ -168,12 +171,15 @@ class Derivation:
         self._torn: dict[int, int] = {}
         self._holes: Mapping[int, Sequence[tuple[int, int]]] = {}
         self._awaited: dict[tuple[str, int], bytes] = {}
+        self._dead_letters: set[str] = set()
         self.done = DerivationCounts()
 
     async def run(self, log: Facts, walked: ChainSummary, on_progress: OnProgress = ignore_progress) -> None:
         """Fold the facts whose commands are no longer kept, then derive the others."""
         share, decided = self._share, walked.position
         self._holes = walked.holes
+        if isinstance(log, OpenLog):
+            self._dead_letters = await log.find_dead_letters(share.partition)
         facts = _FactPager(pages(log, share.partition, 0, walked.end), share)
         first, following = await log.bounds(share.partition)
         if decided.offset > following and share.number == 0:
@@ -224,7 +230,10 @@ class Derivation:
         for record in records:
             if (record.headers["command"], record.headers["slot"]) != (identifier, command.key):
                 self._found.wrong(f"fact {record.key} names another command than the one at {source}")
-        slot = int(command.key) if command.key.isascii() and command.key.isdigit() else -1
+        if not records and self._dead_letters and f"{COMMANDS}@{self._share.partition}@{source}" in self._dead_letters:
+            return
+        is_number = command.key.isascii() and command.key.isdigit() and len(command.key) <= _KEY_DIGITS
+        slot = int(command.key) if is_number else -1
         at = self._state.slot(slot).ordinal
         if slot >= 0 and slot not in self._torn:
             self._torn[slot] = self._find_last_tear(slot, 0, at, at)

@@ -341,11 +341,16 @@ def _save_progress(file: Path | None, task: str, results: dict[int, PartitionRep
 def _report(results: Sequence[PartitionReport], vectors: str, found: Differences, *, as_json: bool) -> None:
     facts, derived, folded = (sum(getattr(one, name) for one in results) for name in ("facts", "derived", "folded"))
     rows = sum(one.rows or 0 for one in results)
+    strays = sorted((one.partition, offset) for one in results for offset in one.strays)
     if as_json:
         told: dict[str, Any] = {"facts": facts, "derived": derived, "folded": folded, "rows": rows, "vectors": vectors}
         told |= {"differences": found.count, "first": found.said}
+        if strays:
+            told["strays"] = [f"{partition}@{offset}" for partition, offset in strays]
         sys.stdout.write(json.dumps(told, ensure_ascii=False) + "\n")
         return
+    for partition, offset in strays:
+        sys.stdout.write(f"PASSED OVER  partition {partition}, offset {offset}: no fact, or in MNEMOLOG_SKIP_FACTS\n")
     for text in found.said:
         sys.stdout.write(f"DIFFERS  {text}\n")
     if found.count > len(found.said):

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, Self, TypeVar
 
 CONTROL_KEY = "position"
+UNREADABLE_HEADER = "\udcff"
+"""Stands for the name of a header that is not UTF-8. No valid name decodes to it."""
 _SLOT_DIGITS = 4
 READ_BYTES = 16 << 20
 """The most bytes that one read of a log returns, whatever its limit: several times the size of a command."""
@@ -86,6 +88,18 @@ class FactRecord:
             return Position.parse(self.headers["position"])
         source = Position.parse(self.headers["source"])
         return Position(source.epoch, source.offset + 1)
+
+
+def is_stray(key: bytes | None, headers: Iterable[tuple[str, object]]) -> bool:
+    """Tell whether a record of the fact topic was sent there by mistake. All readers pass over such a record.
+
+    Whatever has the key or the headers of a fact is no stray, however damaged the rest of it is.
+    """
+    stream, _, version = (key or b"").rpartition(b"@")
+    if version.isdigit() and b"/" in stream:
+        return False
+    names = {name for name, _ in headers}
+    return not (names >= {"chain", "ordinal"} or (key == CONTROL_KEY.encode() and names >= {"position", "command"}))
 
 
 @dataclass(frozen=True, slots=True)

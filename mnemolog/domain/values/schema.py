@@ -36,7 +36,11 @@ Id = Annotated[str, Field(min_length=1, max_length=ID_LIMIT)]
 
 
 def _check_instant(text: str) -> str:
-    from_text(text)
+    try:
+        from_text(text)
+    except ValueError:  # Its message quotes the text, and a dead letter would keep that beyond an erasure.
+        message = "must be a time in ISO 8601, like 2026-11-18T12:26:40Z"
+        raise ValueError(message) from None
     return text
 
 

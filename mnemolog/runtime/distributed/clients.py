@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 
-from mnemolog.projections.redis_store.client import Client, connect
+from mnemolog.projections.redis_store.client import Client, RedisTransport, connect
+from mnemolog.projections.redis_store.earlier_releases import EarlierViews
 from mnemolog.projections.redis_store.files import RedisFiles
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.runtime.process.clock import now
@@ -24,20 +27,36 @@ def cluster(settings: Settings) -> Cluster:
         settings.topic_prefix,
         options=kafka_options(settings),
         session=settings.session_seconds,
+        skipped=frozenset((int(at[1]), int(at[2])) for at in re.finditer(r"(\d+)@(\d+)", settings.skip_facts)),
     )
 
 
-def store(settings: Settings, dropping: Callable[[], Awaitable[None]] | None = None) -> RedisStore:
+def store(
+    settings: Settings,
+    dropping: Callable[[], Awaitable[None]] | None = None,
+    find_end: Callable[[int], Awaitable[int]] | None = None,
+) -> RedisStore:
     """Return the store that the settings name, with its own client. Raises BadConfiguration.
 
-    Projectors pass `dropping`, which is called when rows are deleted (see `redis_files`).
+    Projectors pass `dropping`, which is called when rows are deleted (see `redis_files`). Whoever answers reads passes
+    `find_end`, which returns the end of a partition's log.
     """
-    return RedisStore(redis(settings), app=app_name(settings), dropping=dropping)
+    return RedisStore(redis(settings), app=app_name(settings), dropping=dropping, find_end=find_end)
 
 
 def redis_files(settings: Settings) -> RedisFiles:
     """Return an object that cleans the files of this Redis, with its own client. Raises BadConfiguration."""
     return RedisFiles(redis(settings), now, app=app_name(settings), pause=settings.redis_rewrite)
+
+
+@asynccontextmanager
+async def open_earlier_views(settings: Settings) -> AsyncIterator[EarlierViews]:
+    """Provide the views that earlier releases have left in this Redis. Raises BadConfiguration."""
+    wire = RedisTransport(redis(settings))
+    try:
+        yield EarlierViews(wire, app_name(settings), settings.partitions)
+    finally:
+        await wire.close()
 
 
 def app_name(settings: Settings) -> str:

@@ -124,6 +124,11 @@ class KafkaCommands:
         await asyncio.gather(*self._first_checkpoints.values(), return_exceptions=True)
         await self._visible.stop()
 
+    @property
+    def has_listened(self) -> bool:
+        """Whether outcomes could be received at some time."""
+        return self._outcomes.has_listened
+
     def check_health(self) -> str | None:
         """Return what is wrong with Kafka now, or None."""
         return self._outcomes.check_health()

@@ -13,6 +13,7 @@ from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.distributed.clients import cluster, store
 from mnemolog.runtime.distributed.commands import KafkaCommands
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.ports import WRITES
 from mnemolog.workers.log.kafka import KafkaLog
 
 _log = logging.getLogger(__name__)
@@ -30,8 +31,8 @@ class Connections:
         self.partitions = where.partitions
         self.connected = False
         self._waits = "it has not been reached yet"
-        self.store = store(settings)
         self._log = KafkaLog(where)
+        self.store = store(settings, find_end=self._log.end)
         self.signatory = Signatory(settings)
         encode, wait = self.signatory.encode, settings.write_wait
         self.commands = KafkaCommands(where, self._log, self.store, write_wait=wait, encode=encode)
@@ -55,6 +56,8 @@ class Connections:
         await self._log.start()
         for partition in range(self.partitions):
             self.store.expect(partition, await self._log.end(partition))
+        # The first read of a partition needs Kafka, so it is made while Kafka is known to answer.
+        await asyncio.gather(*map(self._check_partition, range(self.partitions)))
         self.commands.start()
         self.connected = True
 
@@ -80,12 +83,15 @@ class Connections:
         return await self._log.end(partition)
 
     async def check_health(self) -> dict[str, str]:
-        """Return the servers that prevent correct answers now, each with a reason."""
+        """Return the servers that prevent correct answers now, each with a reason.
+
+        `WRITES` says that Kafka has gone away since the start. Reads do not need it.
+        """
         if not self.connected:
             return {"kafka": self._waits}
         reasons = {}
         if said := self.commands.check_health():
-            reasons["kafka"] = said
+            reasons[WRITES if self.commands.has_listened else "kafka"] = said
         states = await asyncio.gather(*map(self._check_partition, range(self.partitions)))
         failures = [state for state in states if isinstance(state, str)]
         # All gateways share a partition's trouble: if it made them unready, nobody would serve the other partitions.

@@ -87,6 +87,11 @@ class Outcomes:
         """Wait until the consumer receives all outcomes of later commands."""
         await self._listening.wait()
 
+    @property
+    def has_listened(self) -> bool:
+        """Whether the consumer was connected at some time."""
+        return self._listening.is_set()
+
     def check_health(self) -> str | None:
         """Return what is wrong now, or None."""
         consumer = self._consumer

@@ -13,7 +13,7 @@ from mnemolog.audit.proof.slot_scan import Footprint
 from mnemolog.domain.ports.usage import HOUR, UsageFilter
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, USAGE
-from mnemolog.runtime.distributed.clients import cluster
+from mnemolog.runtime.distributed.clients import cluster, open_earlier_views
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka_expiry import fetch_ranges
@@ -59,7 +59,18 @@ async def find_remains(
         waits = one.since is not None and one.since <= found.time + HOUR
         until = (one.since or 0) + round(settings.redis_rewrite * SECOND) if settings.redis_rewrite else None
         remains.append(Remainder(one.place, int(waits), "Redis has not rewritten them since", until))
+    if lagging := await _find_earlier_views(settings):
+        why = "views of an earlier release are behind the log; mnemolog projections drop-old deletes them"
+        remains.append(Remainder("earlier views", len(lagging), why, None, lagging))
     return remains
+
+
+async def _find_earlier_views(settings: Settings) -> list[int]:
+    """Return the partitions in which the views of an earlier release may not have seen an erasure."""
+    async with open_earlier_views(settings) as views:
+        offsets = await views.read_offsets()
+    ends = await fetch_ranges(cluster(settings), FACTS) if offsets else []
+    return sorted({names.partition for names, offset in offsets.items() if offset < ends[names.partition].stop})
 
 
 def _read_delay(settings: Mapping[str, str], names: Sequence[str]) -> tuple[str, int]:

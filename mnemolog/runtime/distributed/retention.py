@@ -15,7 +15,7 @@ from pathlib import Path
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.ports.usage import HOUR
-from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.times import SECOND
 from mnemolog.domain.values.topics import COMMANDS, INBOX
@@ -61,7 +61,7 @@ class UsageFollower:
                     if time.monotonic() - marked > _MARK_SECONDS:
                         await self._usage.mark()
                         marked = time.monotonic()
-                except Unavailable as error:
+                except MnemologError as error:  # A damaged fact must not end the process either.
                     _log.warning("usage records of what was erased wait: %s", error)
                 await asyncio.sleep(self._pause)
         finally:

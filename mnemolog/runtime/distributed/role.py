@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+import traceback
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 
+from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, INBOX, OUTCOMES
 from mnemolog.runtime.distributed.clients import cluster
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
@@ -14,6 +17,9 @@ from mnemolog.workers.hosting.assignment import Assignment, Handover
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import let_go
 
+_log = logging.getLogger(__name__)
+_STOPPED_SECONDS = 30.0
+"""After how long a partition that has failed is tried again."""
 _NEEDED = {
     COMMANDS: frozenset({COMMANDS, FACTS, OUTCOMES, DEAD_LETTERS}),
     FACTS: frozenset({FACTS}),
@@ -52,7 +58,7 @@ class WorkerRole:
         self._opened = opened
         where = cluster(settings).for_followers()
         self._log = KafkaLog(where)
-        self._assignment = Assignment(where, topic, group or name, self._work, handover)
+        self._assignment = Assignment(where, topic, group or name, self._work, handover, self._list_positions)
         self._doing: MonitoredWork | None = None
         self._conditions: dict[int, PartitionHealth] = {}
 
@@ -94,12 +100,33 @@ class WorkerRole:
             _, end = await self._log.bounds(condition.partition, self._topic)
         return max(end - condition.at, 0)
 
+    def _list_positions(self) -> dict[int, int]:
+        """Return how far the work on each partition is, where that is known. The group's thread calls this."""
+        return {one.partition: one.at for one in list(self._conditions.values()) if one.at or not one.waiting}
+
     async def _work(self, partition: int) -> None:
         if self._doing is None:
             return
         condition = self._conditions[partition] = PartitionHealth(partition)
         try:
-            await self._doing(condition)
+            while not await _attempt(self.name, self._doing, condition):  # noqa: ASYNC110 -- nothing tells of a repair
+                await asyncio.sleep(_STOPPED_SECONDS)
         finally:
             del self._conditions[partition]
             await self._log.release(partition)
+
+
+async def _attempt(role: str, work: MonitoredWork, condition: PartitionHealth) -> bool:
+    """Work on a partition; return False if that fails. The failure stops this partition, and no other."""
+    try:
+        await work(condition)
+    except MnemologError as error:
+        reason = str(error).partition("\n")[0]
+    except Exception as error:  # noqa: BLE001 -- a damaged record can cause any error, whose text may quote it
+        reason = f"{type(error).__name__} at or after offset {condition.at}"
+        _log.error("%s", "".join(traceback.format_tb(error.__traceback__)))
+    else:
+        return True
+    condition.report_blocked(f"has stopped: {reason}")
+    _log.error("the %s has stopped on partition %d: %s", role, condition.partition, reason)
+    return False

@@ -2,55 +2,28 @@
 
 Each role has its own connection to the log, because readers keep a place in each partition.
 
-Roles wait out an unavailable server, and say so on the health page. If data contradicts itself, the process ends.
+Roles wait out an unavailable server, and say so on the health page. If data contradicts itself, its partition stops.
 """
 
 from __future__ import annotations
 
-import asyncio
-import logging
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 
-from mnemolog.domain.ports.storage import Log, Store
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import FACTS
-from mnemolog.projections.projector import Projector
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder, SequencingLock
-from mnemolog.runtime.distributed import sequencing
-from mnemolog.runtime.distributed.clients import redis_files, store
+from mnemolog.runtime.distributed import projecting, sequencing
 from mnemolog.runtime.distributed.retention import RetainingRole
-from mnemolog.runtime.distributed.role import MonitoredWork, WorkerRole
+from mnemolog.runtime.distributed.role import WorkerRole
 from mnemolog.runtime.distributed.routing import RouterRole
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
-from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.monitoring.tracing import create_tracing
 from mnemolog.runtime.monitoring.worker_page import Health
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
-from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.hosting.faust_host import PATIENCE, WorkerService, host
-from mnemolog.workers.log.kafka import KafkaLog
-
-_log = logging.getLogger(__name__)
-_RETRY = 0.5
-
-
-async def project(log: Log, store: Store, condition: PartitionHealth, watch: Instrumentation) -> None:
-    """Project a partition until cancelled. `step` waits at the end of the log, so this loop does not spin."""
-    applied = partial(watch.record_batch, "projector", condition)
-    projector = Projector(log, store, condition.partition, applied=applied)
-    while True:
-        try:
-            if not await projector.step():
-                condition.report_caught_up()
-            condition.report_progress(projector.checkpoint.offset)
-        except Unavailable as error:
-            condition.report_blocked(str(error))
-            _log.warning("partition %d: %s", condition.partition, error)
-            await asyncio.sleep(_RETRY)
 
 
 def run(settings: Settings, role: str) -> None:
@@ -59,7 +32,7 @@ def run(settings: Settings, role: str) -> None:
     roles = {
         "sequencer": sequencing.create_role(settings, watch),
         "router": RouterRole(settings, watch),
-        "projector": WorkerRole(settings, "projector", FACTS, partial(_open_projection_work, watch)),
+        "projector": projecting.create_role(settings, watch),
     }
     if settings.qdrant:
         from mnemolog.runtime.distributed.qdrant import group, open_index_work
@@ -95,23 +68,6 @@ def run(settings: Settings, role: str) -> None:
 def _lock_snapshots(settings: Settings) -> SequencingLock:
     """Return a lock on the snapshots: a second sequencer would overwrite them with older state."""
     return SequencingLock(Folder(settings.data), "sequencer", "snapshots.lock")
-
-
-@asynccontextmanager
-async def _open_projection_work(
-    watch: Instrumentation, settings: Settings, log: KafkaLog, assignment: Assignment
-) -> AsyncIterator[MonitoredWork]:
-    """Provide the work of projecting into Redis."""
-    del assignment
-    files = redis_files(settings)
-    views = store(settings, files.note_drop)
-    rewriting = asyncio.create_task(files.run(), name="mnemolog-redis-files")
-    try:
-        yield lambda condition: project(log, views, condition, watch)
-    finally:
-        rewriting.cancel()
-        await views.close()
-        await files.close()
 
 
 def _create_folder(path: Path) -> Path:

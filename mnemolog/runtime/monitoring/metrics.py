@@ -54,6 +54,9 @@ class Metrics:
         self.dead_letters = Counter(
             "mnemolog_dead_letters", "Records of the command topic that could not be read.", registry=registry
         )
+        self.strays = Counter(
+            "mnemolog_stray_records", "Records of the fact topic that projectors passed over.", registry=registry
+        )
         self.facts = Counter("mnemolog_facts", "Facts committed.", registry=registry)
         self.transactions = Histogram(
             "mnemolog_transaction_seconds", "Time to commit a batch.", buckets=_FAST, registry=registry

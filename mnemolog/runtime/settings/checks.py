@@ -32,6 +32,7 @@ _CHOICES = {
 }
 _SERVER = re.compile(r"\[[^]]+\](:\d+)?|[^\s:/]*(:\d+)?|[0-9A-Fa-f:.]+")
 """A host name, IPv4 address or bracketed IPv6 address, with or without a port; or an IPv6 address without brackets."""
+_PLACES = re.compile(r"([0-9]{1,4}@[0-9]{1,19}(, *|$))*")
 _PREFIX_OF_TOPICS = re.compile(r"[A-Za-z0-9._-]*")
 _ORIGIN = re.compile(r"\*|https?://[^\s/@?#*]+")
 _WAITS = ("write_wait", "search_wait", "oidc_pause", "extract_wait", "embed_wait")
@@ -215,6 +216,8 @@ def _check_connections(settings: Settings) -> Iterator[str]:
         yield "MNEMOLOG_KAFKA_SASL needs MNEMOLOG_KAFKA_USER and MNEMOLOG_KAFKA_PASSWORD: who logs in, and how"
     if (settings.kafka_user or settings.kafka_password) and not settings.kafka_sasl:
         yield "MNEMOLOG_KAFKA_USER or MNEMOLOG_KAFKA_PASSWORD is set, but MNEMOLOG_KAFKA_SASL names no way to log in"
+    if not _PLACES.fullmatch(settings.skip_facts):
+        yield "MNEMOLOG_SKIP_FACTS must name facts by partition and offset, like 0@1234,3@77"
     if not _is_url(settings.redis, "redis", "rediss", "unix"):
         yield "MNEMOLOG_REDIS must be a URL of Redis, like redis://127.0.0.1:6379/0, rediss://… (TLS) or unix://…"
     for name in parse_qs(urlsplit(settings.redis).query):

@@ -212,6 +212,9 @@ class Settings:
     accept_lost_commands: Annotated[
         bool, "let a sequencer start although Kafka has deleted commands before they were decided"
     ] = False
+    skip_facts: Annotated[
+        str, "damaged facts in Kafka that all readers pass over, each as PARTITION@OFFSET, separated by commas"
+    ] = ""
     audit_key: Annotated[
         str, "the file of the auditor's Ed25519 key, which the log's operator must not be able to read"
     ] = ""

@@ -20,6 +20,8 @@ import yaml
 from mnemolog import __version__
 from mnemolog.cli.main import parser
 from mnemolog.gateway.app import operations
+from mnemolog.projections.views import VERSION
+from mnemolog.runtime.distributed import projecting
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.monitoring.partitions import PartitionMetrics
 from mnemolog.runtime.settings.loading import load
@@ -273,7 +275,8 @@ def test_deployments_can_be_rolled(name: str) -> None:
     """The selector finds the pods, probes ask a port that is there, a stop has time, a drain takes one at a time."""
     deployment = DEPLOYMENTS[name]
     labels = {"app.kubernetes.io/component": name}
-    assert deployment["spec"]["selector"]["matchLabels"] == PODS[name]["metadata"]["labels"] == labels
+    views = {"mnemolog/views": f"v{VERSION}"} if name == "projector" else {}
+    assert deployment["spec"]["selector"]["matchLabels"] == PODS[name]["metadata"]["labels"] == labels | views
     spec = PODS[name]["spec"]
     (container,) = spec["containers"]
     for probe, path in (("startup", "live"), ("liveness", "live"), ("readiness", "ready")):
@@ -294,14 +297,24 @@ def test_deployments_can_be_rolled(name: str) -> None:
         assert budgets[name]["spec"]["selector"]["matchLabels"] == labels
 
 
-def test_a_rollout_applies_every_role_and_readers_before_sequencers(tmp_path):
+def test_a_rollout_applies_every_role_in_the_order_of_the_manual(tmp_path):
     (tmp_path / "kubectl").symlink_to(shutil.which("echo"))
     calls = subprocess.check_output([DEPLOY / "kubernetes" / "rollout.sh", "mine"], env={"PATH": tmp_path}, text=True)
-    applied = re.findall(r"component=(\w+)", calls)
+    applied = re.findall(r"^apply .*component=(\w+)", calls, re.MULTILINE)
     assert set(applied) == set(PODS)
-    assert set(applied[: applied.index("sequencer")]) == {"topics", "projector", "vectors", "gateway"}
+    steps = (ROOT / "docs" / "growing.md").read_text("utf-8").partition("## The next release")[2]
+    assert applied == ["topics", *re.findall(r"\*\*`(\w+)`\*\*", steps)]
+    assert calls.count(f"mnemolog/views!=v{VERSION} ") == 2
     awaited = {f"{one['kind'].lower()}/{name}" for name, one in DEPLOYMENTS.items()}
     assert set(re.findall(r"rollout status (\S+)", calls)) == awaited
+
+
+def test_the_autoscalers_watch_the_groups_of_their_roles():
+    scalers = [one["spec"] for one in loaded(DEPLOY / "kubernetes" / "overlays" / "autoscaling" / "scalers.yaml")]
+    watched = {one["scaleTargetRef"]["name"]: one["triggers"][0]["metadata"]["consumerGroup"] for one in scalers}
+    groups = {"projector": projecting.GROUP, "sequencer": "sequencer", "router": "router"}
+    assert watched == {role: f"mnemolog.{group}" for role, group in groups.items()}
+    assert all(DEPLOYMENTS[one["scaleTargetRef"]["name"]]["kind"] == one["scaleTargetRef"]["kind"] for one in scalers)
 
 
 def test_each_image_is_built_by_one_service():

@@ -1,0 +1,8 @@
+# Scales projectors, sequencers and routers by the lag of their consumer groups. It needs KEDA (https://keda.sh).
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+namespace: mnemolog
+resources: [../../base, scalers.yaml]
+patches:  # KEDA sets the number of replicas, so a rollout must not
+  - target: {name: projector|sequencer|router, kind: Deployment|StatefulSet}
+    patch: '[{"op": "remove", "path": "/spec/replicas"}]'

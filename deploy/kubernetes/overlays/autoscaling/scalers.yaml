@@ -1,0 +1,48 @@
+# More replicas than partitions are of no use. If Kafka demands a login, give each trigger an authenticationRef.
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: projector
+spec:
+  scaleTargetRef: {kind: Deployment, name: projector}
+  minReplicaCount: 2
+  maxReplicaCount: 16
+  triggers:
+    - type: kafka
+      metadata:
+        bootstrapServers: kafka-bootstrap.kafka.svc:9092
+        consumerGroup: mnemolog.projector.v9
+        topic: memory.facts
+        lagThreshold: "2000"
+---
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: sequencer
+spec:
+  scaleTargetRef: {kind: StatefulSet, name: sequencer}
+  minReplicaCount: 2
+  maxReplicaCount: 16
+  triggers:
+    - type: kafka
+      metadata:
+        bootstrapServers: kafka-bootstrap.kafka.svc:9092
+        consumerGroup: mnemolog.sequencer
+        topic: memory.commands
+        lagThreshold: "1000"
+---
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: router
+spec:
+  scaleTargetRef: {kind: Deployment, name: router}
+  minReplicaCount: 2
+  maxReplicaCount: 16
+  triggers:
+    - type: kafka
+      metadata:
+        bootstrapServers: kafka-bootstrap.kafka.svc:9092
+        consumerGroup: mnemolog.router
+        topic: memory.inbox
+        lagThreshold: "2000"

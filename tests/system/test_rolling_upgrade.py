@@ -1,0 +1,124 @@
+"""A running deployment is upgraded by the steps of docs/growing.md, while that release's Python client uses it."""
+
+import asyncio
+import contextlib
+import json
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+import uuid
+from dataclasses import replace
+
+import pytest
+from redis import Redis
+
+from mnemolog import Memory
+from mnemolog.domain.codec import encode_command
+from mnemolog.projections.views import VERSION
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_cluster import Cluster
+from tests import wishes
+from tests.system.reading import unpack_release
+from tests.system.sequencers import envelope
+from tests.system.stack import Stack
+from tests.waiting import until
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
+CLIENT = """
+import itertools, select, sys
+from mnemolog import Memory
+
+with Memory(sys.argv[1]) as memory:
+    for number in itertools.count():
+        user, text = f"user{number % 4}", f"note number{number}"
+        added = memory.add(text, user=user)
+        assert memory.get(added.id).text == text
+        assert added.id in [hit.id for hit in memory.search(text, user=user, limit=100)]
+        print(added.id, flush=True)
+        if select.select([sys.stdin], [], [], 0.3)[0]:
+            break
+"""
+
+
+class Balancer(socketserver.ThreadingTCPServer):
+    """Sends each new connection to the gateway on `port`."""
+
+    daemon_threads = True
+    port = 0
+
+    def finish_request(self, request, _):
+        def pump(source, target):
+            with contextlib.suppress(OSError):
+                while chunk := source.recv(65_536):
+                    target.sendall(chunk)
+            with contextlib.suppress(OSError):
+                target.shutdown(socket.SHUT_RDWR)
+
+        with socket.create_connection(("127.0.0.1", self.port)) as gateway:
+            threading.Thread(target=pump, args=(request, gateway), daemon=True).start()
+            pump(gateway, request)
+
+
+async def append_newer_command(cluster):
+    """Append what a gateway that was updated too early would send: f761e94 has no `name`."""
+    command = encode_command(envelope(wishes.add_message(), tenant="early"))
+    value = json.loads(command.value)
+    value["parts"][0]["name"] = "Ann"
+    log = KafkaLog(cluster)
+    await log.append(int(command.key) % cluster.partitions, [replace(command, value=json.dumps(value).encode())])
+    await log.close()
+
+
+@pytest.mark.parametrize("commit", ["e4da470", "f761e94"])
+def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
+    old = unpack_release(commit, tmp_path / "release")
+    cluster, acknowledged = Cluster(kafka.servers, 2, f"t{uuid.uuid4().hex[:8]}."), tmp_path / "acknowledged"
+    with Stack(cluster, redis.url, tmp_path, write_wait=60, search_wait=60) as stack:
+        stack.run("topics", "create", source=old)
+        roles = ["projector", "sequencer", "retention", *(["router"] if commit == "e4da470" else [])]
+        before = {role: stack.start("worker", role, source=old) for role in roles}
+        before["gateway"] = stack.start("serve", "--no-auth", source=old)
+        for process in before.values():
+            process.wait_ready()
+        asyncio.run(append_newer_command(cluster))
+        balancer = stack.enter_context(Balancer(("127.0.0.1", 0), None))
+        balancer.port = before["gateway"].port
+        threading.Thread(target=balancer.serve_forever, daemon=True).start()
+        stack.callback(balancer.shutdown)
+        url = f"http://127.0.0.1:{balancer.server_address[1]}"
+        output = stack.enter_context(acknowledged.open("wb"))
+        command = [sys.executable, "-c", CLIENT, url]
+        client = stack.enter_context(subprocess.Popen(command, cwd=old, stdin=subprocess.PIPE, stdout=output))
+        stack.callback(client.kill)
+
+        def let_client_work():
+            count = len(acknowledged.read_text().split())
+            until(lambda: client.poll() is not None or len(acknowledged.read_text().split()) > count + 3, patience=180)
+            assert client.poll() is None, "a call has failed"
+
+        let_client_work()
+        stack.run("topics", "create")
+        stack.start("worker", "projector").wait_ready()
+        for role in ("sequencer", "router", "retention"):
+            stack.start("worker", role).wait_ready()
+            if role in before:
+                before[role].stop()
+            let_client_work()
+        balancer.port = stack.start("serve", "--no-auth").wait_ready().port
+        before["gateway"].stop()
+        let_client_work()
+        before["projector"].stop()
+        assert stack.run("projections", "drop-old").endswith(": 2\n")
+        let_client_work()
+        client.stdin.close()
+        assert client.wait(120) == 0
+
+        with Memory(url) as memory:
+            stored = [item.id for number in range(4) for item in memory.list(user=f"user{number}", limit=1_000)]
+        assert sorted(stored) == sorted(acknowledged.read_text().split())
+        with Redis.from_url(redis.url) as keys:
+            assert {key.split(b":")[1] for key in keys.keys("*{p*")} == {b"v%d" % VERSION}
+        assert ("memory.commands@" in stack.run("topics", "dead-letters")) is (commit == "f761e94")
+        assert "nothing differs" in stack.run("audit", "verify", "--jobs", "1")
