@@ -157,6 +157,23 @@ ROUTES: Mapping[str, Route] = {
         errors=(404, 409),
         example={"conversation": "order 17", "user": "ann", "until": "2026-11-18T12:00:00Z"},
     ),
+    "erasure_plans.preview": Route(
+        "POST",
+        "/forget/preview",
+        "memories_plan_erasure",
+        "List what must be erased to forget one memory, a text, or all that meets a condition",
+        reads=True,
+        errors=(404,),
+        example={"user": "ann", "containing": "hunter2"},
+    ),
+    "erasure_plans.apply": Route(
+        "POST",
+        "/forget",
+        "memories_apply_erasure",
+        "Erase the memories and messages of a plan, by their ids; it may be repeated",
+        errors=(409,),
+        example={"user": "ann", "ids": ["019a9c3e-5f10-7a41-8b2c-0d4e6f708192"]},
+    ),
     "recall.search_messages": Route(
         "POST",
         "/messages/search",

@@ -35,6 +35,7 @@ _COMMANDS = {
     "serve": "run the server: everything in one process, or a gateway of the distributed runtime",
     "people": "all data of one person: show, export, hold, erase",
     "undo": "take back what a writer or a conversation has done",
+    "forget": "erase one fact, one pasted secret, or all that meets a condition",
     "models": "the embedding models",
     "tokens": "API tokens for programs and people",
     "backup": "copy a data folder, also while its server runs; on Kafka, export the log instead",

@@ -13,7 +13,7 @@ from typing import Any
 from mnemolog.cli.connection import add_connection_options, memory_exists, open_memory
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.tables import strip_controls
-from mnemolog.client import NotFound, UndoAnswer, UndoChange, UndoConflict, Undone
+from mnemolog.client import ErasureItem, NotFound, UndoAnswer, UndoChange, UndoConflict, Undone
 from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.settings.settings import Settings
 
@@ -29,6 +29,7 @@ def add_undo(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--user", help="only this person's data")
     parser.add_argument("--agent", help="only what this agent keeps")
     parser.add_argument("--of", metavar="ID", help="reverse the earlier undo with this id")
+    parser.add_argument("--keep-answers", action="store_true", help="do not withdraw the answers that repeat any of it")
     parser.add_argument("--apply", action="store_true", help="do it; without this, only the plan is shown")
     add_connection_options(parser)
     parser.set_defaults(run=_run_undo)
@@ -43,7 +44,7 @@ def _run_undo(settings: Settings, options: argparse.Namespace) -> int:
         message = f"there is no memory in {settings.data}; name its folder with --data, or a server with --to"
         raise NotFound(message)
     with open_memory(settings, options) as memory:
-        plan = memory.undo(**conditions)
+        plan = memory.undo(keep_answers=options.keep_answers, **conditions)
         undo = plan.apply() if options.apply else plan
     if options.json:
         sys.stdout.write(json.dumps({"applied": options.apply, **_to_json(undo)}, default=_to_json, indent=2) + "\n")
@@ -55,14 +56,17 @@ def _run_undo(settings: Settings, options: argparse.Namespace) -> int:
 def _to_json(value: Any) -> Any:
     if isinstance(value, datetime):
         return value.isoformat()
-    return {field.name: getattr(value, field.name) for field in fields(value) if field.compare}
+    return {field.name: getattr(value, field.name) for field in fields(value)}
 
 
 def _format_undo(undo: Undone, *, applied: bool) -> Iterator[str]:
+    echoes = {change.id for change in undo.changes if change.echo}
+    staying = [answer for answer in undo.answers if answer.id not in echoes]
     sections = {
-        "Changes": [_format_item(one.action, one) for one in undo.changes],
-        "Left as they are": [_format_item(one.reason, one) for one in undo.conflicts],
-        "Answers that were given any of it": [_format_item(f"{one.created:%Y-%m-%d}", one) for one in undo.answers],
+        "Changes": [format_item(one.action, one) for one in undo.changes if not one.echo],
+        "Answers that repeat it": [format_item(one.action, one) for one in undo.changes if one.echo],
+        "Left as they are": [format_item(one.reason, one) for one in undo.conflicts],
+        "Answers that were given any of it": [format_item(f"{one.created:%Y-%m-%d}", one) for one in staying],
     }
     for title, lines in sections.items():
         if lines:
@@ -76,6 +80,7 @@ def _format_undo(undo: Undone, *, applied: bool) -> Iterator[str]:
         yield f"Nothing has changed yet. To do it, add: --until {undo.until.isoformat()} --apply"
 
 
-def _format_item(label: str, item: UndoChange | UndoConflict | UndoAnswer) -> str:
+def format_item(label: str, item: UndoChange | UndoConflict | UndoAnswer | ErasureItem) -> str:
+    """Return the line for an item of a plan."""
     text, where = " ".join(item.text.split()), "/".join(filter(None, (item.user, item.conversation)))
     return f"  {label:10}  {item.id}  {where}: {text[:_WIDTH]}{'…' * (len(text) > _WIDTH)}"

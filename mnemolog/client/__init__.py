@@ -22,17 +22,23 @@ MnemologError
 from __future__ import annotations
 
 from mnemolog.client.asynchronous import AsyncConversation, AsyncMemory
-from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound, TooLarge
-from mnemolog.client.learning import (
+from mnemolog.client.corrections import (
+    AsyncErasurePlan,
     AsyncUndoPlan,
-    Dropped,
-    Learned,
-    Origin,
+    Erased,
+    ErasureItem,
+    ErasurePlan,
     UndoAnswer,
     UndoChange,
     UndoConflict,
     Undone,
     UndoPlan,
+)
+from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound, TooLarge
+from mnemolog.client.learning import (
+    Dropped,
+    Learned,
+    Origin,
 )
 from mnemolog.client.models import (
     ConversationSummary,
@@ -52,6 +58,7 @@ from mnemolog.domain.values.errors import FolderInUse, MnemologError, Unavailabl
 
 __all__ = [
     "AsyncConversation",
+    "AsyncErasurePlan",
     "AsyncMemory",
     "AsyncUndoPlan",
     "Conflict",
@@ -61,6 +68,9 @@ __all__ = [
     "ConversationSummary",
     "Dropped",
     "Entry",
+    "Erased",
+    "ErasureItem",
+    "ErasurePlan",
     "FolderInUse",
     "Forgotten",
     "Given",

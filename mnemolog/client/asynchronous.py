@@ -13,9 +13,10 @@ from itertools import count
 from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
-from mnemolog.client import learning, recall, requests
+from mnemolog.client import corrections, learning, recall, requests
+from mnemolog.client.corrections import Applier, AsyncErasurePlan, AsyncUndoPlan
 from mnemolog.client.errors import TooLarge
-from mnemolog.client.learning import AsyncUndoPlan, Learned, Origin
+from mnemolog.client.learning import Learned, Origin
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.recall import Context, MessageHits, Sources
 from mnemolog.client.requests import ClientRequest, Name
@@ -202,7 +203,7 @@ class AsyncMemory:
         """Return a memory, also a retired one, with the messages it cites and what it replaced. Raises NotFound."""
         return await self.send(learning.get_origin(id))
 
-    async def undo(
+    async def undo(  # noqa: PLR0913 -- what can be asked for, by name
         self,
         *,
         writer: str | None = None,
@@ -212,16 +213,35 @@ class AsyncMemory:
         user: Name | None = None,
         agent: Name | None = None,
         of: str | None = None,
+        keep_answers: bool = False,
     ) -> AsyncUndoPlan:
         """Plan to take back what a writer (an `actor` of `history`) or a conversation did, or the undo with id `of`.
 
-        Nothing changes before the plan's `apply()`. Without `user` it covers everybody. Raises Invalid, NotAllowed.
+        Nothing changes before the plan's `apply()`. Without `user` it covers everybody. Answers that repeat any of it
+        are withdrawn, too, unless you `keep_answers`. Raises Invalid, NotAllowed.
         """
-        preview = learning.preview_undo(
-            writer=writer, conversation=conversation, since=since, until=until, user=user, agent=agent, of=of
-        )
+        among = {"writer": writer, "conversation": conversation, "since": since, "until": until, "of": of}
+        preview = corrections.preview_undo(user=user, agent=agent, keep_answers=keep_answers or None, **among)
         plan = await self.send(preview)
-        return AsyncUndoPlan(**vars(plan), apply=partial(self.send, learning.apply_undo(preview, plan)))
+        return AsyncUndoPlan(**vars(plan), apply=Applier(corrections.apply_undo(preview, plan), self))
+
+    async def plan_erasure(
+        self,
+        *,
+        user: Name | None = None,
+        agent: Name | None = None,
+        about: Name | None = None,
+        containing: str | None = None,
+        where: Mapping[str, Any] | None = None,
+    ) -> AsyncErasurePlan:
+        """Plan to forget one thing about a person. Nothing is erased before the plan's `apply()`.
+
+        `about` is the id of a memory or message, which goes with its sources and the answers that repeat it. Otherwise
+        all goes that is `containing` a text, or whose metadata meets `where`. Raises Invalid, NotFound, TooLarge.
+        """
+        among = {"about": about, "containing": containing, "where": where}
+        plan = await self.send(corrections.preview_erasure(user=user, agent=agent, **among))
+        return AsyncErasurePlan(**vars(plan), apply=Applier(corrections.apply_erasure(plan), self))
 
     # ---- people ------------------------------------------------------------------------------------------------------
 
@@ -367,7 +387,7 @@ class AsyncConversation:
         results that an answer was written with.
         """
         about = {"name": name, "title": title, "given": given, "metadata": metadata, "created": created}
-        return (await self.add_many([{"role": role, "text": text, **about}]))[0]
+        return requests.get_only(await self.add_many([{"role": role, "text": text, **about}]))
 
     async def context(
         self, query: str, *, budget: int = 1_000, skip_last: int = 10, prefer_user: bool = True
@@ -387,14 +407,18 @@ class AsyncConversation:
             added += page
         return added
 
-    async def messages(self, last: int | None = None) -> list[Message]:
-        """Return all messages, or the `last` ones, up to 1,000. Empty if the conversation does not exist."""
+    async def messages(self, last: int | None = None, *, withdrawn: bool = True) -> list[Message]:
+        """Return all messages, or the `last` ones, up to 1,000. Empty if the conversation does not exist.
+
+        For a prompt, pass `withdrawn=False`: it leaves out what an undo has taken back.
+        """
+        among = {} if withdrawn else {"withdrawn": False}
         if last is not None:
             try:
-                return await self._send(requests.messages(self.name, self._whose, last=last))
+                return await self._send(requests.messages(self.name, self._whose, last=last, **among))
             except TooLarge:
-                return (await self.messages())[-last:]
-        return await self._read_all_pages(partial(requests.messages_after, self.name, self._whose))
+                return (await self.messages(withdrawn=withdrawn))[-last:]
+        return await self._read_all_pages(partial(requests.messages_after, self.name, self._whose, **among))
 
     async def learn(self, *, failed: bool = False) -> Learned:
         """Have the language model turn the unread messages into memories; with `failed`, also those it has failed on.

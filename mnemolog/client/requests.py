@@ -41,7 +41,7 @@ _BATCH, _BATCH_BYTES = 100, 1 << 20
 """How many memories one request adds, and how long it may be unless a single memory is longer."""
 _MESSAGE_BYTES = COMMAND_LIMIT - (64 << 10)
 """How long the messages of one request may be; the rest of a command is for names."""
-_NAMES = frozenset({"user", "agent", "key", "name", "conversation", "id"})
+_NAMES = frozenset({"user", "agent", "key", "name", "conversation", "id", "about"})
 _NEW = ("text", "user", "agent", "key", "metadata", "expected", "created", "expires", "conversation", "pinned")
 
 
@@ -358,6 +358,14 @@ def say(name: Name, whose: Whose, messages: Sequence[Mapping[str, Any]]) -> Clie
     )
 
 
+def get_only(added: Sequence[Message]) -> Message:
+    """Return the message that a call has added. Raises NotFound if a repeated request has found it erased."""
+    if not added:
+        message = "the message was added, and has been erased since"
+        raise NotFound(message)
+    return added[0]
+
+
 def split_messages(messages: Sequence[Mapping[str, Any]]) -> list[list[Json]]:
     """Return the messages in lists that one request each can add. Raises Invalid."""
     return list(_split_batches((_require_mapping("message", one) for one in messages), MOST_AT_ONCE, _MESSAGE_BYTES))
@@ -368,9 +376,9 @@ def messages(name: Name, whose: Whose, **asked: Any) -> ClientRequest[Page[Messa
     return make_request("conversations.messages", models.page(models.message), name=name, **whose, **asked)
 
 
-def messages_after(name: Name, whose: Whose, after: str | None) -> ClientRequest[Page[Message]]:
+def messages_after(name: Name, whose: Whose, after: str | None, **asked: Any) -> ClientRequest[Page[Message]]:
     """Return a page of a conversation's messages."""
-    return messages(name, whose, limit=PAGE, after=after)
+    return messages(name, whose, limit=PAGE, after=after, **asked)
 
 
 def end(name: Name, whose: Whose) -> ClientRequest[None]:

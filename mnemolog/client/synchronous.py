@@ -12,9 +12,10 @@ from itertools import count
 from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
-from mnemolog.client import learning, recall, requests
+from mnemolog.client import corrections, learning, recall, requests
+from mnemolog.client.corrections import Applier, ErasurePlan, UndoPlan
 from mnemolog.client.errors import TooLarge
-from mnemolog.client.learning import Learned, Origin, UndoPlan
+from mnemolog.client.learning import Learned, Origin
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.recall import Context, MessageHits, Sources
 from mnemolog.client.requests import ClientRequest, Name
@@ -201,7 +202,7 @@ class Memory:
         """Return a memory, also a retired one, with the messages it cites and what it replaced. Raises NotFound."""
         return self.send(learning.get_origin(id))
 
-    def undo(
+    def undo(  # noqa: PLR0913 -- what can be asked for, by name
         self,
         *,
         writer: str | None = None,
@@ -211,16 +212,35 @@ class Memory:
         user: Name | None = None,
         agent: Name | None = None,
         of: str | None = None,
+        keep_answers: bool = False,
     ) -> UndoPlan:
         """Plan to take back what a writer (an `actor` of `history`) or a conversation did, or the undo with id `of`.
 
-        Nothing changes before the plan's `apply()`. Without `user` it covers everybody. Raises Invalid, NotAllowed.
+        Nothing changes before the plan's `apply()`. Without `user` it covers everybody. Answers that repeat any of it
+        are withdrawn, too, unless you `keep_answers`. Raises Invalid, NotAllowed.
         """
-        preview = learning.preview_undo(
-            writer=writer, conversation=conversation, since=since, until=until, user=user, agent=agent, of=of
-        )
+        among = {"writer": writer, "conversation": conversation, "since": since, "until": until, "of": of}
+        preview = corrections.preview_undo(user=user, agent=agent, keep_answers=keep_answers or None, **among)
         plan = self.send(preview)
-        return UndoPlan(**vars(plan), apply=partial(self.send, learning.apply_undo(preview, plan)))
+        return UndoPlan(**vars(plan), apply=Applier(corrections.apply_undo(preview, plan), self))
+
+    def plan_erasure(
+        self,
+        *,
+        user: Name | None = None,
+        agent: Name | None = None,
+        about: Name | None = None,
+        containing: str | None = None,
+        where: Mapping[str, Any] | None = None,
+    ) -> ErasurePlan:
+        """Plan to forget one thing about a person. Nothing is erased before the plan's `apply()`.
+
+        `about` is the id of a memory or message, which goes with its sources and the answers that repeat it. Otherwise
+        all goes that is `containing` a text, or whose metadata meets `where`. Raises Invalid, NotFound, TooLarge.
+        """
+        among = {"about": about, "containing": containing, "where": where}
+        plan = self.send(corrections.preview_erasure(user=user, agent=agent, **among))
+        return ErasurePlan(**vars(plan), apply=Applier(corrections.apply_erasure(plan), self))
 
     # ---- people ------------------------------------------------------------------------------------------------------
 
@@ -362,7 +382,7 @@ class Conversation:
         results that an answer was written with.
         """
         about = {"name": name, "title": title, "given": given, "metadata": metadata, "created": created}
-        return (self.add_many([{"role": role, "text": text, **about}]))[0]
+        return requests.get_only(self.add_many([{"role": role, "text": text, **about}]))
 
     def context(self, query: str, *, budget: int = 1_000, skip_last: int = 10, prefer_user: bool = True) -> Context:
         """Like `Memory.context`, without this conversation's `skip_last` messages, which a prompt has anyway."""
@@ -380,14 +400,18 @@ class Conversation:
             added += page
         return added
 
-    def messages(self, last: int | None = None) -> list[Message]:
-        """Return all messages, or the `last` ones, up to 1,000. Empty if the conversation does not exist."""
+    def messages(self, last: int | None = None, *, withdrawn: bool = True) -> list[Message]:
+        """Return all messages, or the `last` ones, up to 1,000. Empty if the conversation does not exist.
+
+        For a prompt, pass `withdrawn=False`: it leaves out what an undo has taken back.
+        """
+        among = {} if withdrawn else {"withdrawn": False}
         if last is not None:
             try:
-                return self._send(requests.messages(self.name, self._whose, last=last))
+                return self._send(requests.messages(self.name, self._whose, last=last, **among))
             except TooLarge:
-                return self.messages()[-last:]
-        return self._read_all_pages(partial(requests.messages_after, self.name, self._whose))
+                return (self.messages(withdrawn=withdrawn))[-last:]
+        return self._read_all_pages(partial(requests.messages_after, self.name, self._whose, **among))
 
     def learn(self, *, failed: bool = False) -> Learned:
         """Have the language model turn the unread messages into memories; with `failed`, also those it has failed on.

@@ -9,6 +9,7 @@
 1. An item is returned exactly as it was given, including unknown fields.
 2. The items of one call are stored once, even if a response was lost. If some are refused, the others are taken back.
 3. A session is a normal conversation: `Memory.conversation` shows its texts, and `Memory.forget` erases it.
+4. What an undo has withdrawn is left out.
 """
 
 from __future__ import annotations
@@ -66,7 +67,9 @@ class MnemologSession:
             messages = await self._talk.messages(last=last or None)
         except Invalid:  # more, or larger, than one page holds
             messages = await self._talk.messages()
-        return [_to_item(message) for message in messages[-last:]]
+        if last and any(message.withdrawn for message in messages):
+            messages = await self._talk.messages()
+        return [_to_item(message) for message in _drop_withdrawn(messages)[-last:]]
 
     async def add_items(self, items: list[Any]) -> None:
         """Add any number of items. Raises Invalid for one above 1 MiB, or with values that JSON does not support."""
@@ -98,6 +101,8 @@ class MnemologSession:
 
     async def _pop(self) -> Any | None:
         while last := await self._talk.messages(last=1):
+            if last[0].withdrawn and not (last := _drop_withdrawn(await self._talk.messages())[-1:]):
+                break
             with suppress(NotFound):  # somebody else has taken it
                 await self._talk.delete_message(last[0].id)
                 return _to_item(last[0])
@@ -106,6 +111,25 @@ class MnemologSession:
     async def _clear(self) -> None:
         with suppress(NotFound):
             await self._talk.delete()
+
+
+def _drop_withdrawn(messages: list[Message]) -> list[Message]:
+    """Leave out withdrawn items, and what the API refuses without them: a call's other half, and their reasoning."""
+    if not any(message.withdrawn for message in messages):
+        return messages
+    items = [_to_item(message) for message in messages]
+    calls = [
+        item["call_id"]
+        for message, item in zip(messages, items, strict=True)
+        if message.withdrawn and "call_id" in item
+    ]
+    kept: list[Message] = []
+    is_dropped = False
+    for message, item in zip(reversed(messages), reversed(items), strict=True):
+        is_orphan = is_dropped and item.get("type") == "reasoning"
+        is_dropped = message.withdrawn or is_orphan or item.get("call_id") in calls
+        kept += [] if is_dropped else [message]
+    return kept[::-1]
 
 
 def _split_batches(messages: list[Item]) -> Iterator[list[Item]]:

@@ -68,6 +68,7 @@ class MessageQuery(ConversationName):
     """Which messages of a conversation to list: the last ones, or a page."""
 
     last: int | None = Field(default=None, ge=1, le=MAX_LIMIT, description="only the last messages, at most this many")
+    withdrawn: bool = Field(default=True, description="false leaves out what an undo has withdrawn, as a prompt must")
     limit: Limit = DEFAULT_LIMIT
     after: Cursor = None
 

@@ -37,6 +37,7 @@ from mnemolog.service.paging import (
     read_slice,
 )
 from mnemolog.service.use_case import UseCases, use_case
+from mnemolog.service.written import read_added_messages
 
 _MESSAGE: Final = "message"
 
@@ -70,11 +71,12 @@ class Conversations(UseCases):
         wanted, read = _make_filter(_make_target(ctx, request)), self.ports.queries.messages
         if request.last is None:
             rows, cursor = await read_page(read, ctx.tenant, wanted, request.limit, request.after)
+            rows = [row for row in rows if request.withdrawn or not row.get("withdrawn")]
         elif request.model_fields_set & {"after", "limit"}:
             detail = "cannot be given with `after` or `limit`: it is a page of its own"
             raise invalid_argument(detail, "last")
         else:
-            rows, cursor = await self._read_last(ctx.tenant, wanted, request.last), None
+            rows, cursor = await self._read_last(ctx.tenant, wanted, request.last, withdrawn=request.withdrawn), None
         self.ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
         return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
 
@@ -106,11 +108,9 @@ class Conversations(UseCases):
 
     @use_case()
     async def add_rows(self, ctx: Context, command: message.AddMessage | message.AddMessages) -> list[MessageRow]:
-        """Add messages, and return those that have not been erased since."""
+        """Add messages, and return them. A repeated call returns those that have not been erased since."""
         ctx.principal.resolve_user(command.target.invoker)
-        facts = (await self.ports.bus.send(ctx, command)).facts
-        rows = [await self.ports.queries.message(ctx.tenant, message.message_of(fact.subject)) for fact in facts]
-        return [row for row in rows if row is not None]
+        return await read_added_messages(self.ports, ctx.tenant, command, await self.ports.bus.send(ctx, command))
 
     @use_case()
     async def get_row(self, ctx: Context, identifier: str) -> MessageRow:
@@ -126,17 +126,18 @@ class Conversations(UseCases):
         """List or count messages by offset."""
         return await read_slice(self.ports, ctx, part, self.ports.queries.messages, self.ports.queries.count_messages)
 
-    async def _read_last(self, tenant: str, wanted: Filter, last: int) -> list[MessageRow]:
+    async def _read_last(self, tenant: str, wanted: Filter, last: int, *, withdrawn: bool) -> list[MessageRow]:
         """Return the last messages. More than a page holds are refused, because fewer would pass for all."""
-        step = ROWS_AT_ONCE
+        step = min(ROWS_AT_ONCE, last)
         while True:
-            rows = await self.ports.queries.latest_messages(tenant, wanted, min(step, last))
+            latest = await self.ports.queries.latest_messages(tenant, wanted, step)
+            rows = [row for row in latest if withdrawn or not row.get("withdrawn")][-last:]
             if sum(map(measure_row, rows)) > PAGE_BYTES:
                 detail = f"last: these messages have more than {PAGE_BYTES} bytes; ask for fewer, or page by page"
                 raise ServiceError(Reason.TOO_LARGE, detail)
-            if step >= last or len(rows) < step:
-                return list(rows)
-            step *= 2
+            if len(rows) == last or len(latest) < step:
+                return rows
+            step = min(2 * step, last) if step < last else 2 * step
 
 
 def _address_to_learner(ctx: Context, part: message.NewMessage) -> message.NewMessage:

@@ -44,6 +44,7 @@ from mnemolog.service.models import make_part
 from mnemolog.service.ownership import delete_owned, normalize_id, require_owner
 from mnemolog.service.paging import Slice, read_page, read_slice
 from mnemolog.service.use_case import UseCases, use_case
+from mnemolog.service.written import read_added_memory, read_changed_memory
 
 _NOUN: Final = "memory"
 _PUBLIC_NAMES = {"content": "text", "invoker": "user"}
@@ -65,7 +66,8 @@ class Memories(UseCases):
         problems: list[BatchProblem] = []
         for index, result in enumerate(await self.ports.bus.send_many(ctx, commands)):
             if isinstance(result, Accepted):
-                items.append(Entry.from_row(await self._load(ctx, result.facts[0].subject)))
+                row = await read_added_memory(self.ports, ctx.tenant, commands[index], result)
+                items.append(Entry.from_row(self._require_visible(ctx, row)))
             else:
                 items.append(None)
                 problems.append({"index": index, **rejection_error(result).to_problem()})
@@ -145,11 +147,11 @@ class Memories(UseCases):
 
     @use_case()
     async def add_row(self, ctx: Context, command: memory.AddMemory | memory.PutMemory) -> MemoryRow:
-        """Add or replace a memory, and return it as it is now."""
+        """Add or replace a memory, and return it as it was written."""
         ctx.principal.resolve_user(command.target.invoker)
-        fact = (await self.ports.bus.send(ctx, command, _NOUN)).facts[0]
-        ctx.replaced = fact.version > 0
-        return await self._load(ctx, fact.subject)
+        outcome = await self.ports.bus.send(ctx, command, _NOUN)
+        ctx.replaced = outcome.facts[0].version > 0
+        return self._require_visible(ctx, await read_added_memory(self.ports, ctx.tenant, command, outcome))
 
     @use_case()
     async def get_row(self, ctx: Context, identifier: str) -> MemoryRow:
@@ -162,7 +164,7 @@ class Memories(UseCases):
 
     @use_case()
     async def update_row(self, ctx: Context, target: memory.MemoryTarget, change: memory.MemoryChange) -> MemoryRow:
-        """Change a memory, and return it as it is now."""
+        """Change a memory, and return it as it was written."""
         return await self._change(ctx, memory.UpdateMemory(target=target, parts=(change,)))
 
     @use_case()
@@ -189,11 +191,14 @@ class Memories(UseCases):
 
     async def _change(self, ctx: Context, command: memory.UpdateMemory | RetireMemory | RestoreMemory) -> MemoryRow:
         await require_owner(self.ports, ctx, _NOUN, command.target.memory)
-        await self.ports.bus.send(ctx, command, _NOUN)
-        return await self._load(ctx, command.target.memory)
+        outcome = await self.ports.bus.send(ctx, command, _NOUN)
+        row = await read_changed_memory(self.ports, ctx.tenant, command.target.memory, outcome)
+        return self._require_visible(ctx, row)
 
     async def _load(self, ctx: Context, identifier: str) -> MemoryRow:
-        row = await self.ports.queries.memory(ctx.tenant, identifier)
+        return self._require_visible(ctx, await self.ports.queries.memory(ctx.tenant, identifier))
+
+    def _require_visible(self, ctx: Context, row: MemoryRow | None) -> MemoryRow:
         if row is None or not ctx.principal.sees(row["invoker"]):
             raise not_found_error(_NOUN)
         return self._mark_expired(row)

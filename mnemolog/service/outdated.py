@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 
-from mnemolog.domain.ports.queries import MemoryRow, MessageRow, is_current
+from mnemolog.domain.ports.queries import MemoryRow, MessageRow, is_current, list_pieces
 from mnemolog.domain.reversal import list_texts
 from mnemolog.projections.words.telling import find_telling_words
 from mnemolog.service.ports import Ports
@@ -56,7 +56,7 @@ class _CorrectionFinder:
 
     async def find(self, messages: Sequence[MessageRow]) -> dict[str, list[MemoryRow]]:
         changes: dict[str, list[_Change]] = defaultdict(list)
-        for message in {row.get("piece"): row for row in messages}.values():
+        for message in {tuple(list_pieces(row)): row for row in messages}.values():
             for memory in await self._ports.provenance.find_learned(self._tenant, message):
                 if change := await self._trace(memory):
                     for cited in change.cites:

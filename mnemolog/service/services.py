@@ -17,6 +17,7 @@ from mnemolog.service.context import Context
 from mnemolog.service.conversations import Conversations
 from mnemolog.service.credentials import Credentials
 from mnemolog.service.erasure import Erasures
+from mnemolog.service.erasure_plans import ErasurePlans
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.health import Health
 from mnemolog.service.learner import Learner
@@ -46,6 +47,7 @@ class Services:
     answers: Answers
     people: People
     erasures: Erasures
+    erasure_plans: ErasurePlans
     retention: Retention
     spaces: Spaces
     sessions: Sessions
@@ -65,6 +67,7 @@ class Services:
         self.answers = Answers(ports)
         self.people = People(ports)
         self.erasures = Erasures(ports)
+        self.erasure_plans = ErasurePlans(ports)
         self.retention = Retention(ports)
         self.spaces = Spaces(ports)
         self.sessions = Sessions(ports)

@@ -22,8 +22,8 @@ from mnemolog.service.undo_planner import Planner, StepsByOwner
 from mnemolog.service.undo_selection import select
 from mnemolog.service.use_case import UseCases, use_case
 
-_ROUNDS = 6
-"""Plans of one call: for the messages, for the memories, and again if others write meanwhile."""
+_ROUNDS = 7
+"""Plans of one call: for the messages, for the memories, for the echoes, and again if others write meanwhile."""
 _COMMANDS_AT_ONCE = 8
 
 
@@ -32,18 +32,22 @@ class Undos(UseCases):
 
     @use_case()
     async def preview(self, ctx: Context, request: UndoRequest) -> UndoPlan:
-        """Show what an undo would change, what it would leave, and which answers were given any of it."""
+        """Show what an undo would change, what it would leave, and which answers were given any of it or repeat it."""
         return await self._report(ctx, *await self._begin(ctx, request))
 
     @use_case()
     async def apply(self, ctx: Context, request: UndoRequest) -> UndoPlan:
-        """Undo, and return what has changed. Messages go first, so that nothing more is learned from them."""
+        """Undo, and return what has changed.
+
+        Messages go first, so that nothing more is learned from them. Echoes go last, when no new ones can be written.
+        """
         request, planner = await self._begin(ctx, request)
         for _ in range(_ROUNDS):
-            accepted = await self._send(ctx, planner.id, planner.message_steps or planner.memory_steps)
-            if accepted and not planner.message_steps:
+            steps = planner.message_steps or planner.memory_steps or planner.echo_steps
+            is_last = steps is planner.echo_steps or not (planner.message_steps or planner.echo_steps)
+            if await self._send(ctx, planner.id, steps) and is_last:
                 return await self._report(ctx, request, planner)
-            earlier, planner = planner, Planner(self.ports, ctx.tenant, planner.id)
+            earlier, planner = planner, Planner(self.ports, ctx, planner.id)
             await planner.plan(await select(self.ports, ctx.tenant, request))
             lost = planner.conflicts.keys() - earlier.conflicts.keys()
             planner.changes = {
@@ -63,13 +67,13 @@ class Undos(UseCases):
             raise ServiceError(Reason.NOT_FOUND, "there is no undo with this id, or all that it changed is erased")
         until = min(newest or max(self.ports.clock(), period.start), period.stop - 1)
         request = selection.request.model_copy(update={"until": to_text(until)})
-        planner = Planner(self.ports, ctx.tenant, await self._make_id(ctx.tenant, request))
+        planner = Planner(self.ports, ctx, await self._make_id(ctx.tenant, request))
         await planner.plan(selection)
         return request, planner
 
     async def _make_id(self, tenant: str, request: UndoRequest) -> str:
         """Return the same id for the same request, unless that undo has been reversed since."""
-        identifier = proposal_id("undo", tenant, request.of or request.model_dump_json())
+        identifier = proposal_id("undo", tenant, request.of or request.model_dump_json(exclude={"keep_answers"}))
         while not request.of and any(
             await self.ports.provenance.find_undone(tenant, proposal_id("undo", tenant, identifier))
         ):
@@ -91,7 +95,7 @@ class Undos(UseCases):
         return accepted
 
     async def _report(self, ctx: Context, request: UndoRequest, planner: Planner) -> UndoPlan:
-        answers = await planner.find_answers(ctx.principal.user)
+        answers = planner.answers
         shown = len(planner.changes) + len(planner.conflicts) + len(answers)
         self.ports.record_usage(ctx, "audit", shown, agent=request.agent, invoker=request.user)
         return UndoPlan(

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Literal, Self
+from collections.abc import Mapping
+from typing import Any, Literal, Self
 
 from pydantic import Field, model_validator
 
+from mnemolog.domain.aggregates.memory import Why
 from mnemolog.domain.values.schema import Id, Instant, Name
 from mnemolog.service.models import AnyAgent, Identifier, RequestModel, ResultModel, Timestamp, User
 
 Action = Literal["retire", "restore", "update", "withdraw", "reinstate"]
+SHOWN_CHARACTERS = 1_000
+"""How much of each text a plan shows."""
 
 
 class UndoRequest(RequestModel):
@@ -22,6 +26,7 @@ class UndoRequest(RequestModel):
     user: User = None
     agent: AnyAgent = None
     of: Id | None = Field(default=None, description="the id of an earlier undo, to reverse it")
+    keep_answers: bool = Field(default=False, description="do not withdraw the answers that repeat any of it")
 
     @model_validator(mode="after")
     def _check_conditions(self) -> Self:
@@ -41,24 +46,39 @@ class UndoItem(ResultModel):
     conversation: str | None
 
 
+def describe_row(row: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of an `UndoItem` for the row of a memory or message."""
+    owner = {"user": row["invoker"], "agent": row["agent"], "conversation": row.get("group", row.get("conversation"))}
+    return {"id": row["id"], "text": row["content"][:SHOWN_CHARACTERS], **owner}
+
+
 class UndoChange(UndoItem):
-    """What happens to a memory, or (withdraw, reinstate) to a message. `before` is the text that `text` replaces."""
+    """What happens to a memory, or (withdraw, reinstate) to a message. `before` is the text that `text` replaces.
+
+    `retired` says why a memory is not current afterwards. An `echo` is an answer that repeats what is taken back.
+    """
 
     action: Action
     before: str | None = None
+    retired: Why | None = None
+    echo: bool = False
 
 
 class UndoConflict(UndoItem):
-    """What is not taken back, or not all of it: somebody has changed it since, or another memory has its key."""
+    """What is not taken back, or not all of it: somebody has changed it since, or another memory has its key.
 
-    reason: Literal["changed", "key-taken"]
+    An `echo` stays withdrawn, because it repeats what another undo has taken back.
+    """
+
+    reason: Literal["changed", "key-taken", "echo"]
 
 
 class UndoAnswer(UndoItem):
-    """An answer, and the ids of those memories and messages that it was `given` and that the undo concerns."""
+    """An answer, and the ids of what it was `given` that the undo concerns. An `echo` repeats some of that."""
 
     created: Timestamp
     given: list[str]
+    echo: bool = False
 
 
 class UndoPlan(ResultModel):

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
-from typing import Any
+from collections.abc import Collection, Sequence
+from typing import cast
 
 from mnemolog.domain.aggregates import lineage
-from mnemolog.domain.aggregates.memory import apply_change
+from mnemolog.domain.aggregates.memory import Why, apply_change
 from mnemolog.domain.aggregates.state import MemoryState
 from mnemolog.domain.aggregates.undo import SetStanding, SetText, SetWithdrawn, Step, make_payload
 from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, is_edited
 from mnemolog.domain.reversal import reverse
 from mnemolog.domain.values.times import to_text
+from mnemolog.service.context import Context
+from mnemolog.service.echoes import Answer
 from mnemolog.service.ports import Ports
-from mnemolog.service.undo_models import Action, UndoAnswer, UndoChange, UndoConflict
+from mnemolog.service.undo_echoes import find_answers, find_other_echoes
+from mnemolog.service.undo_models import SHOWN_CHARACTERS, Action, UndoAnswer, UndoChange, UndoConflict, describe_row
 from mnemolog.service.undo_selection import Selection
-
-_SHOWN = 1_000
-"""Characters of each text in a plan."""
 
 StepsByOwner = dict[tuple[str, str], list[Sequence[Step]]]
 """For each agent and person, the steps of one thing after another."""
@@ -27,27 +27,35 @@ StepsByOwner = dict[tuple[str, str], list[Sequence[Step]]]
 class Planner:
     """Plans one undo. What has its id already is skipped, so an interrupted undo goes on where it was."""
 
-    def __init__(self, ports: Ports, tenant: str, undo_id: str) -> None:
-        self._ports, self._tenant, self.id = ports, tenant, undo_id
+    def __init__(self, ports: Ports, ctx: Context, undo_id: str) -> None:
+        self._ports = ports
+        self._ctx = ctx
+        self._tenant = ctx.tenant
+        self.id = undo_id
         self.message_steps: StepsByOwner = defaultdict(list)
         self.memory_steps: StepsByOwner = defaultdict(list)
+        self.echo_steps: StepsByOwner = defaultdict(list)
         self.changes: dict[str, UndoChange] = {}
         self.conflicts: dict[str, UndoConflict] = {}
-        self._tainted: dict[str, Collection[int]] = {}
+        self.answers: list[UndoAnswer] = []
         self._states: dict[str, MemoryState] = {}
         self._keys: set[Filter] = set()
 
     async def plan(self, selection: Selection) -> None:
-        """Fill in the steps, changes and conflicts."""
+        """Fill in the steps, changes, conflicts and answers. Raises ServiceError if it is too much for one undo."""
+        request = selection.request
+        answers = await find_answers(self._ports, self._ctx, selection)
+        other_echoes = await find_other_echoes(self._ports, self._ctx, selection) if request.of else set()
         memories, messages = await self._ports.provenance.find_undone(self._tenant, self.id)
         done = {row["id"] for row in memories} | {row["id"] for row in messages}
         for message in selection.messages:
-            self._plan_message(message, selection.request.of, done=message["id"] in done)
+            if message["id"] not in done:
+                self._plan_message(message, request.of, other_echoes)
         planned = []
         for row in selection.memories:
-            steps, conflict, self._tainted[row["id"]] = reverse(selection.facts[row["id"]], selection.covers)
+            steps, conflict, _ = reverse(selection.facts[row["id"]], selection.covers)
             if conflict:
-                self.conflicts[row["id"]] = UndoConflict(**_describe(row), reason="changed")
+                self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="changed")
             if steps and row["id"] not in done:
                 planned.append((row, steps, self._apply(row, steps)))
         planned.sort(key=lambda one: one[2].is_current(self._ports.clock()))  # first what frees a key
@@ -55,42 +63,52 @@ class Planner:
             await self._plan_memory(row, steps, state)
         for row in {row["learned"]["lineage"]: row for row, _, _ in planned if "learned" in row}.values():
             await self._show_lineage(row)
+        for answer in answers:
+            self._plan_answer(answer, keep=request.keep_answers)
 
-    async def find_answers(self, user: str | None) -> list[UndoAnswer]:
-        """Return the answers that were given any of it, oldest first; with `user`, only this person's."""
-        found: dict[str, UndoAnswer] = {}
-        for identifier in filter(self._tainted.get, self._tainted):
-            for row in await self._ports.queries.messages(
-                self._tenant, Filter(invoker=user, given=identifier), 0, None
-            ):
-                if given := [one["id"] for one in row["given"] if one["version"] in self._tainted.get(one["id"], ())]:
-                    found[row["id"]] = UndoAnswer(**_describe(row), created=to_text(row["created"]), given=given)
-        return sorted(found.values(), key=lambda answer: answer.created)
-
-    def _plan_message(self, row: MessageRow, of: str | None, *, done: bool) -> None:
+    def _plan_message(self, row: MessageRow, of: str | None, other_echoes: Collection[str]) -> None:
         withdrawn = row.get("withdrawn", False)
-        if of is None:
-            self._tainted[row["id"]] = {1}
-        if done or (of is None and withdrawn):
+        if of is None and withdrawn:
             return
         if of is not None and row["undo"] != of:
-            self.conflicts[row["id"]] = UndoConflict(**_describe(row), reason="changed")
-            return
-        step = SetWithdrawn(message=row["id"], withdrawn=not withdrawn)
-        self.message_steps[row["agent"], row["invoker"]].append([step])
-        self.changes[row["id"]] = UndoChange(**_describe(row), action="reinstate" if withdrawn else "withdraw")
+            self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="changed")
+        elif withdrawn and row["id"] in other_echoes:
+            self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="echo")
+        else:
+            step = SetWithdrawn(message=row["id"], withdrawn=not withdrawn)
+            self.message_steps[row["agent"], row["invoker"]].append([step])
+            self.changes[row["id"]] = UndoChange(**describe_row(row), action="reinstate" if withdrawn else "withdraw")
+
+    def _plan_answer(self, answer: Answer, *, keep: bool) -> None:
+        row, echo = answer.row, bool(answer.repeats)
+        given = [item["id"] for item in row.get("given", ()) if item["id"] in answer.given]
+        self.answers.append(UndoAnswer(**describe_row(row), created=to_text(row["created"]), given=given, echo=echo))
+        if echo and not keep and not row.get("withdrawn"):
+            self.echo_steps[row["agent"], row["invoker"]].append([SetWithdrawn(message=row["id"], withdrawn=True)])
+            self.changes[row["id"]] = UndoChange(**describe_row(row), action="withdraw", echo=True)
 
     async def _plan_memory(self, row: MemoryRow, steps: Sequence[SetText | SetStanding], state: MemoryState) -> None:
         if "key" in row and state.is_current(self._ports.clock()) and not await self._claim_key(row):
-            self.conflicts[row["id"]] = UndoConflict(**_describe(row), reason="key-taken")
+            self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="key-taken")
             return
         self._states[row["id"]] = state
         self.memory_steps[row["agent"], row["invoker"]].append(steps)
-        action: Action = "retire" if state.retired else "restore" if row.get("retired") else "update"
-        shown = _describe(row)
+        shown = describe_row(row)
         if isinstance(steps[0], SetText):
-            shown |= {"text": steps[0].content[:_SHOWN], "before": shown["text"]}
-        self.changes[row["id"]] = UndoChange(**shown, action=action)
+            shown |= {"text": steps[0].content[:SHOWN_CHARACTERS], "before": shown["text"]}
+        self.changes[row["id"]] = self._describe_change(row, state, UndoChange(**shown, action="update"))
+
+    def _describe_change(self, row: MemoryRow, after: MemoryState, change: UndoChange) -> UndoChange:
+        """Say what becomes of a memory. One that comes back only to be replaced or expired is not restored."""
+        now = self._ports.clock()
+        was_current = _read_state(row).is_current(now)
+        action: Action = "update"
+        if after.is_current(now):
+            action = "update" if was_current else "restore"
+        elif was_current or after.retired in {"removed", "undone"}:
+            action = "retire"
+        retired = None if after.is_current(now) else cast("Why", after.retired or "expired")
+        return change.model_copy(update={"action": action, "retired": retired})
 
     async def _claim_key(self, row: MemoryRow) -> bool:
         """Tell whether a memory's key is free for it after the steps so far."""
@@ -106,9 +124,10 @@ class Planner:
         rows = {row["id"]: row for row in await self._ports.provenance.find_lineage(self._tenant, member)}
         states = {one: self._states.get(one) or _read_state(row) for one, row in rows.items()}
         for draft in lineage.settle(states):
-            row, retired = rows[draft.subject], apply_change(states[draft.subject], draft.payload).retired
-            if bool(retired) != bool(row.get("retired")):
-                self.changes[row["id"]] = UndoChange(**_describe(row), action="retire" if retired else "restore")
+            row, after = rows[draft.subject], apply_change(states[draft.subject], draft.payload)
+            if row["id"] in self.changes or bool(after.retired) != bool(row.get("retired")):
+                change = self.changes.get(row["id"]) or UndoChange(**describe_row(row), action="update")
+                self.changes[row["id"]] = self._describe_change(row, after, change)
 
     def _apply(self, row: MemoryRow, steps: Sequence[SetText | SetStanding]) -> MemoryState:
         state = _read_state(row)
@@ -123,11 +142,7 @@ def _read_state(row: MemoryRow) -> MemoryState:
         successor=row.get("successor") or "",
         expires=row.get("expires") or 0,
         lineage=row["learned"]["lineage"] if "learned" in row else "",
+        repeats=row["learned"].get("repeats", "") if "learned" in row else "",
         edited=is_edited(row),
         kept=row.get("kept", False),
     )
-
-
-def _describe(row: Mapping[str, Any]) -> dict[str, Any]:
-    whose = {"user": row["invoker"], "agent": row["agent"], "conversation": row.get("group", row.get("conversation"))}
-    return {"id": row["id"], "text": row["content"][:_SHOWN], **whose}

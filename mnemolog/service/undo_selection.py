@@ -26,7 +26,10 @@ _FOREVER = 1 << 62
 
 @dataclass
 class Selection:
-    """`period` is in µs. `facts` are all facts of each of the `memories`; `covers` tells which are meant."""
+    """`period` is in µs. `facts` are all facts of each of the `memories`; `covers` tells which are meant.
+
+    `misled` has the ids of the memories that were learned from echoes.
+    """
 
     request: UndoRequest
     period: range
@@ -34,6 +37,7 @@ class Selection:
     memories: Sequence[MemoryRow] = ()
     pieces: set[str] = field(default_factory=set)
     facts: Mapping[str, Sequence[Fact]] = field(default_factory=dict)
+    misled: set[str] = field(default_factory=set)
 
     def covers(self, fact: Fact) -> bool:
         """Tell whether a fact of a memory is to be taken back. Those of an undo are only if it is named."""
@@ -42,8 +46,20 @@ class Selection:
             return False
         if isinstance(payload, MemoryAdded) and payload.learned and payload.learned.piece in self.pieces:
             return True
+        if isinstance(payload, MemoryAdded) and fact.subject in self.misled:
+            return True
         named = request.conversation in {None, getattr(payload, "conversation", None)}
         return named and request.writer in {None, fact.actor} and fact.time in self.period
+
+    async def add_learned(self, ports: Ports, tenant: str, rows: Sequence[MemoryRow]) -> Sequence[MemoryRow]:
+        """Select learned memories as well, and return those that still exist."""
+        by_id = {row["id"]: row for row in rows}
+        facts = await ports.audits.read_memories(tenant, by_id) if by_id else {}
+        added = [by_id[identifier] for identifier in facts]
+        self.facts = {**self.facts, **facts}
+        self.memories = [*self.memories, *added]
+        self.misled |= facts.keys()
+        return added
 
     def find_newest(self) -> int | None:
         """Return the time of the newest write that is meant, or None."""
@@ -60,7 +76,7 @@ async def select(ports: Ports, tenant: str, request: UndoRequest) -> Selection:
         memories, messages = await _find_in_conversation(ports, tenant, found, request.conversation)
     else:
         subjects = await _find_written(ports, tenant, found)
-        _check_size(len(subjects))
+        check_size(len(subjects))
         ids = {subject: message_of(subject) for subject in subjects}
         memories = [row for one in ids if one == ids[one] and (row := await ports.queries.memory(tenant, one))]
         messages = [said for one in ids if one != ids[one] and (said := await ports.queries.message(tenant, ids[one]))]
@@ -82,7 +98,7 @@ async def _find_in_conversation(
     messages = [row for row in rows if row["created"] in period]
     named = await ports.provenance.find_written_in(tenant, name, user, agent)
     memories = [row for row in named if row["created"] < period.stop and row["updated"] >= period.start]
-    _check_size(len(messages) + len(memories))
+    check_size(len(messages) + len(memories))
     if found.request.writer is not None:
         written = set(map(message_of, await _find_written(ports, tenant, found)))
         messages = [row for row in messages if row["id"] in written]
@@ -111,7 +127,8 @@ def _parse_period(request: UndoRequest) -> range:
     return range(since, end)
 
 
-def _check_size(count: int) -> None:
+def check_size(count: int) -> None:
+    """Raise ServiceError if so many memories and messages are too much for one undo."""
     if count > UNDO_LIMIT:
         detail = (
             f"this is more than {UNDO_LIMIT:,} memories and messages; undo them by `user`, or newest first by `since`"

@@ -20,7 +20,7 @@ from mnemolog.domain.aggregates.memory import (
 )
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.schema import Json, nonempty
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import from_text
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
@@ -35,21 +35,9 @@ def view(fact: Fact) -> Sequence[Op]:
     identifier, tenant = own_id(fact.stream), fact.tenant
     key = keys.memory(tenant, identifier)
     match fact.payload:
-        case MemoryAdded(agent=agent, invoker=invoker, content=content, metadata=metadata) as added:
-            row = {
-                "id": identifier,
-                "agent": agent,
-                "invoker": invoker,
-                "content": content,
-                "metadata": dump_metadata(metadata),
-                "created": fact.time,
-                "updated": fact.time,
-                "text_version": fact.version,
-                "ordinal": fact.ordinal,
-                "source": fact.source.packed,
-                **({} if added.key is None else {"key": added.key}),
-                **map_original_time("known", added.created),
-            }
+        case MemoryAdded(agent=agent, invoker=invoker) as added:
+            row = make_row(identifier, added, fact.time, fact.version)
+            row |= {"ordinal": fact.ordinal, "source": fact.source.packed}
             named = [] if added.key is None else [keys.by_name("memories", tenant, "key", added.key, agent, invoker)]
             return [
                 Put(key, row),
@@ -105,10 +93,27 @@ def view(fact: Fact) -> Sequence[Op]:
             return []
 
 
+def make_row(identifier: str, added: MemoryAdded, time: int, version: int) -> Json:
+    """Return the fields of a new memory's row that come from its writer."""
+    return {
+        "id": identifier,
+        "agent": added.agent,
+        "invoker": added.invoker,
+        "content": added.content,
+        "metadata": dump_metadata(added.metadata),
+        "created": time,
+        "updated": time,
+        "text_version": version,
+        **nonempty(key=added.key, conversation=added.conversation, pinned=added.pinned),
+        **map_original_time("known", added.created),
+        **map_original_time("expires", added.expires),
+    }
+
+
 def _record_origin(key: str, fact: Fact, added: MemoryAdded) -> list[Op]:
     if added.conversation is None:
         return []
-    ops = [Put(key, {"conversation": added.conversation}), *_link_conversation(key, fact, added.conversation)]
+    ops = _link_conversation(key, fact, added.conversation)
     if learned := added.learned:
         ops += [
             Put(key, {"learned": learned.model_dump(exclude_defaults=True)}),

@@ -16,6 +16,7 @@ from mnemolog.domain.aggregates.message import (
     message_of,
 )
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.memories import dump_metadata, link_undo, map_original_time, places
@@ -30,21 +31,7 @@ def view(fact: Fact) -> Sequence[Op]:
     key = keys.message(tenant, identifier)
     match fact.payload:
         case MessageAdded() as added:
-            row = {
-                "id": identifier,
-                "agent": added.agent,
-                "invoker": added.invoker,
-                "group": added.group,
-                "role": added.role,
-                "content": added.content,
-                "metadata": dump_metadata(added.metadata),
-                "created": fact.time,
-                "number": added.number,
-                "ordinal": fact.ordinal,
-                "source": fact.source.packed,
-                **map_original_time("said", added.created),
-                **added.model_dump(include={"name", "title", "given", "learner"}, exclude_none=True),
-            }
+            row = make_row(identifier, added, fact.time) | {"ordinal": fact.ordinal, "source": fact.source.packed}
             group = keys.by_name("messages", tenant, "group", added.group, added.agent, added.invoker)
             ops = [
                 Put(key, row),
@@ -82,3 +69,20 @@ def _record_reading(key: str, read: MessageRead) -> list[Op]:
         fields |= {"seen_by": read.seen_by or [read.piece], "partly": read.partly, "unread": read.unread}
     move = Move(key, keys.LEARNED, keys.UNLEARNED) if read.unread else Move(key, keys.UNLEARNED, keys.LEARNED)
     return [Put(key, fields), move]
+
+
+def make_row(identifier: str, added: MessageAdded, time: int) -> Json:
+    """Return the fields of a new message's row, without its place in the log."""
+    return {
+        "id": identifier,
+        "agent": added.agent,
+        "invoker": added.invoker,
+        "group": added.group,
+        "role": added.role,
+        "content": added.content,
+        "metadata": dump_metadata(added.metadata),
+        "created": time,
+        "number": added.number,
+        **map_original_time("said", added.created),
+        **added.model_dump(include={"name", "title", "given", "learner"}, exclude_none=True),
+    }

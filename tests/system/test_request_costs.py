@@ -37,6 +37,7 @@ def list_all_reads(ids, erasures):
         ("GET", f"/memories/{ids['memory']}/origin", None),
         ("GET", "/people/ann/erasure", None),
         ("POST", "/undo/preview", {"conversation": "trip", "user": "ann"}),
+        ("POST", "/forget/preview", {"about": ids["memory"], "user": "ann"}),
         ("GET", f"/memories/{ids['memory']}/answers", None),
         ("GET", f"/messages/{ids['message']}/given", None),
         *(

@@ -1,0 +1,63 @@
+"""`mnemolog forget`: erase one thing about a person, with all its copies."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Iterator
+from dataclasses import asdict
+
+from mnemolog.cli.connection import add_connection_options
+from mnemolog.cli.memories import find_owner, open_existing, parse_object, print_json
+from mnemolog.cli.terminal.tables import strip_controls
+from mnemolog.cli.undo import format_item
+from mnemolog.client import Erased, ErasurePlan
+from mnemolog.domain.text_files import text_of
+from mnemolog.runtime.settings.settings import Settings
+
+
+def add_forget(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog forget`."""
+    parser.add_argument("--user", help="whose data it is (default: the token's user; `local` in a data folder)")
+    parser.add_argument("--agent", help="look only at what this agent keeps")
+    parser.add_argument("--about", metavar="ID", help="a memory or message, with its sources and echoes")
+    parser.add_argument(
+        "--containing", metavar="TEXT", help="all with this text; - reads standard input, which no shell history keeps"
+    )
+    parser.add_argument("--where", type=parse_object, metavar="JSON", help="all whose metadata meets this condition")
+    parser.add_argument("--apply", action="store_true", help="erase for good; without this, only the plan is shown")
+    add_connection_options(parser)
+    parser.set_defaults(run=run)
+
+
+def run(settings: Settings, options: argparse.Namespace) -> int:
+    """Print the plan, and apply it if asked to."""
+    containing = text_of(sys.stdin.buffer.read()).strip("\r\n") if options.containing == "-" else options.containing
+    with open_existing(settings, options) as memory:
+        plan = memory.plan_erasure(
+            about=options.about, containing=containing, where=options.where, **find_owner(options)
+        )
+        erased = plan.apply() if options.apply else None
+    document = asdict(plan)
+    if erased is not None:
+        # A terminal, or a script's log, must not keep what was just erased.
+        for item in document["items"]:
+            del item["text"], item["conversation"]
+    if options.json:
+        print_json({"applied": erased is not None, **document})
+    else:
+        sys.stdout.writelines(f"{strip_controls(line)}\n" for line in _format_plan(plan, erased))
+    return 0
+
+
+def _format_plan(plan: ErasurePlan, erased: Erased | None) -> Iterator[str]:
+    if not plan.items:
+        yield "There is nothing to erase."
+    elif erased is not None:
+        yield f"Erased for good: memories {erased.memories}, messages {erased.messages}."
+    else:
+        for title, kind in (("Memories", "memory"), ("Messages", "message")):
+            if lines := [format_item(item.reason, item) for item in plan.items if item.kind == kind]:
+                yield from (f"{title}: {len(lines)}", *lines)
+        advice = "A legal hold keeps all of this person's data." if plan.held else "To erase it for good, add: --apply"
+        yield f"Nothing has changed yet. {advice}"

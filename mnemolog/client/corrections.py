@@ -1,0 +1,224 @@
+"""Undo and erasure plans for both clients: their requests and what they return, without any input or output.
+
+A plan is plain data. Its `apply` is no field, so JSON encoders do not see it, and pickling leaves the client behind.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, fields, replace
+from datetime import datetime
+from typing import Any, Generic, Protocol, Self, TypeVar
+
+from mnemolog.client.errors import Invalid
+from mnemolog.client.models import Json
+from mnemolog.client.requests import ClientRequest, make_request
+
+_TIMEOUT_SECONDS = 900.0
+"""For a request that plans or makes thousands of changes."""
+_Result_co = TypeVar("_Result_co", covariant=True)
+
+
+class _Client(Protocol):
+    def send(self, request: ClientRequest[Any]) -> Any: ...
+
+
+class Applier(Generic[_Result_co]):
+    """The `apply` of a plan. A plan that was pickled needs a client again: `plan.apply(memory)`."""
+
+    def __init__(self, request: ClientRequest[Any] | None = None, client: _Client | None = None) -> None:
+        self._request = request
+        self._client = client
+
+    def __call__(self, memory: _Client | None = None) -> _Result_co:
+        """Apply the plan. Raises Invalid if there is no client."""
+        client = memory or self._client
+        if client is None or self._request is None:
+            message = "this plan has no client: after unpickling, call `plan.apply(memory)`"
+            raise Invalid(message)
+        result: _Result_co = client.send(self._request)
+        return result
+
+    def __deepcopy__(self, _memo: object) -> Self:
+        """A copy of a plan can be applied like the original."""
+        return self
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Leave out the client, with its connections and its token."""
+        return Applier, (self._request,)
+
+
+class _Plan:
+    """Takes the argument `apply` beside the fields of a data class."""
+
+    __slots__ = ()
+
+    def __init__(self, *values: Any, apply: Callable[..., Any] | None = None, **named: Any) -> None:
+        super().__init__(*values, **named)
+        object.__setattr__(self, "apply", apply or Applier())
+
+
+@dataclass(frozen=True, slots=True)
+class _Item:
+    id: str
+    text: str
+    user: str
+    agent: str
+    conversation: str | None
+
+
+_ItemType = TypeVar("_ItemType", bound=_Item)
+
+# ---- undo ------------------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class UndoChange(_Item):
+    """`action` is "retire", "restore" or "update" for a memory, "withdraw" or "reinstate" for a message.
+
+    If the memory gets an earlier `text`, `before` is the one that it loses. `retired` says why it is not current
+    afterwards. An `echo` is an answer that repeats what is taken back. Texts are cut at 1,000 characters.
+    """
+
+    action: str
+    before: str | None
+    retired: str | None = None
+    echo: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class UndoConflict(_Item):
+    """What is not taken back, or not all of it.
+
+    `reason` is "changed" (by somebody else, since), "key-taken", or "echo" (of what another undo has taken back).
+    """
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class UndoAnswer(_Item):
+    """An answer, and the ids of what it was `given` that the undo concerns. An `echo` repeats some of that."""
+
+    created: datetime
+    given: list[str]
+    echo: bool = False
+
+
+@dataclass(frozen=True)
+class Undone:
+    """An undo of writes up to the time `until`. Once it is applied, `undo(of=id)` reverses it."""
+
+    id: str
+    until: datetime
+    changes: list[UndoChange]
+    conflicts: list[UndoConflict]
+    answers: list[UndoAnswer]
+    warnings: list[str]
+
+
+class UndoPlan(_Plan, Undone):
+    """An undo that has changed nothing yet. `apply()` does it and returns what has changed; it may be repeated."""
+
+    __slots__ = ("apply",)
+    apply: Callable[..., Undone]
+
+
+class AsyncUndoPlan(_Plan, Undone):
+    """Like `UndoPlan`, with `await plan.apply()`."""
+
+    __slots__ = ("apply",)
+    apply: Callable[..., Awaitable[Undone]]
+
+
+def preview_undo(**conditions: Any) -> ClientRequest[Undone]:
+    """Plan an undo."""
+    return replace(make_request("undo.preview", _read_undo, **conditions), timeout=_TIMEOUT_SECONDS)
+
+
+def apply_undo(preview: ClientRequest[Undone], plan: Undone) -> ClientRequest[Undone]:
+    """Apply the plan that a preview has returned."""
+    request = make_request("undo.apply", _read_undo, **preview.arguments | {"until": plan.until})
+    return replace(request, timeout=_TIMEOUT_SECONDS)
+
+
+def _read_undo(body: Json) -> Undone:
+    answers = [answer | {"created": datetime.fromisoformat(answer["created"])} for answer in body["answers"]]
+    return Undone(
+        id=body["id"],
+        until=datetime.fromisoformat(body["until"]),
+        changes=_read_items(UndoChange, body["changes"]),
+        conflicts=_read_items(UndoConflict, body["conflicts"]),
+        answers=_read_items(UndoAnswer, answers),
+        warnings=body["warnings"],
+    )
+
+
+# ---- erasure ---------------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class ErasureItem(_Item):
+    """What an erasure takes. `kind` is "memory" or "message", and `reason` says why it goes; the manual lists them.
+
+    Texts are cut at 1,000 characters.
+    """
+
+    kind: str
+    reason: str
+
+
+@dataclass(frozen=True)
+class _ErasurePreview:
+    user: str
+    items: list[ErasureItem]
+    held: bool
+
+
+class ErasurePlan(_Plan, _ErasurePreview):
+    """An erasure that has changed nothing yet. `apply()` erases exactly the `items`, for good; it may be repeated.
+
+    If the person is `held`, by a legal hold, `apply()` raises Conflict and erases nothing.
+    """
+
+    __slots__ = ("apply",)
+    apply: Callable[..., Erased]
+
+
+class AsyncErasurePlan(_Plan, _ErasurePreview):
+    """Like `ErasurePlan`, with `await plan.apply()`."""
+
+    __slots__ = ("apply",)
+    apply: Callable[..., Awaitable[Erased]]
+
+
+@dataclass(frozen=True, slots=True)
+class Erased:
+    """How many of a plan's memories and messages were still there, and are erased now."""
+
+    memories: int
+    messages: int
+
+
+def preview_erasure(**conditions: Any) -> ClientRequest[_ErasurePreview]:
+    """Plan an erasure."""
+    return replace(make_request("erasure_plans.preview", _read_erasure, **conditions), timeout=_TIMEOUT_SECONDS)
+
+
+def apply_erasure(plan: _ErasurePreview) -> ClientRequest[Erased]:
+    """Erase the items of a plan. The request has only their ids."""
+    request = make_request("erasure_plans.apply", _read_erased, user=plan.user, ids=[item.id for item in plan.items])
+    return replace(request, timeout=_TIMEOUT_SECONDS)
+
+
+def _read_erasure(body: Json) -> _ErasurePreview:
+    return _ErasurePreview(body["user"], _read_items(ErasureItem, body["items"]), body["held"])
+
+
+def _read_erased(body: Json) -> Erased:
+    return Erased(body["memories"], body["messages"])
+
+
+def _read_items(kind: type[_ItemType], items: list[Json]) -> list[_ItemType]:
+    """An older server sends fewer fields."""
+    return [kind(**{field.name: item[field.name] for field in fields(kind) if field.name in item}) for item in items]

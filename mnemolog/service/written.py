@@ -1,0 +1,67 @@
+"""The rows that a write has made. Others may have changed or erased them before the writer reads the views.
+
+A repeated command writes nothing, and its text is not compared with erased facts. So it gets only what still exists.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, cast
+
+from mnemolog.domain.aggregates import memory, message
+from mnemolog.domain.ports.queries import MemoryRow, MessageRow, get_version
+from mnemolog.domain.values.outcomes import Accepted, Landed
+from mnemolog.domain.values.schema import dump_given
+from mnemolog.domain.values.view_ops import Put
+from mnemolog.projections.views import memories, messages
+from mnemolog.service.ports import Ports
+
+
+async def read_added_memory(
+    ports: Ports, tenant: str, command: memory.AddMemory | memory.PutMemory, outcome: Accepted
+) -> MemoryRow | None:
+    """Return a memory as the command has left it. None only for a repeat, if the memory is erased."""
+    fact = outcome.facts[0]
+    row = await read_changed_memory(ports, tenant, fact.subject, outcome) if outcome.repeated or fact.version else None
+    if row is not None or outcome.repeated:
+        return row
+    owner = command.target.model_dump(include={"agent", "invoker", "key"})
+    added = memory.MemoryAdded(**owner, **dump_given(command.parts[0]))
+    return cast("MemoryRow", memories.make_row(fact.subject, added, fact.time, fact.version))
+
+
+async def read_changed_memory(ports: Ports, tenant: str, identifier: str, outcome: Accepted) -> MemoryRow | None:
+    """Return a memory as a command has left it, or None if it is erased."""
+    version = max(fact.version for fact in outcome.facts if fact.subject == identifier) + 1
+    row = await ports.queries.memory(tenant, identifier)
+    if row is None or get_version(row) == version:
+        return row
+    fields: dict[str, Any] = {}
+    for fact in (await ports.audits.read_memories(tenant, [identifier])).get(identifier, ())[:version]:
+        for change in memories.view(fact):
+            fields |= change.fields if isinstance(change, Put) else {}
+    return cast("MemoryRow", fields) if "id" in fields else None
+
+
+async def read_added_messages(
+    ports: Ports, tenant: str, command: message.AddMessage | message.AddMessages, outcome: Accepted
+) -> list[MessageRow]:
+    """Return the messages of a command."""
+    rows = [await ports.queries.message(tenant, message.message_of(fact.subject)) for fact in outcome.facts]
+    if outcome.repeated or all(rows):
+        return [row for row in rows if row is not None]
+    first = _find_first_number(rows, outcome.facts)
+    return [
+        row or _make_message_row(command.target, part, first + index, fact)
+        for index, (row, part, fact) in enumerate(zip(rows, command.parts, outcome.facts, strict=True))
+    ]
+
+
+def _find_first_number(rows: Sequence[MessageRow | None], facts: Sequence[Landed]) -> int:
+    """If all are erased, their numbers are too. A fact's place in its stream is the same, or higher by other facts."""
+    return next((row["number"] - index for index, row in enumerate(rows) if row), facts[0].version)
+
+
+def _make_message_row(target: message.Conversation, part: message.NewMessage, number: int, fact: Landed) -> MessageRow:
+    added = message.MessageAdded(**dump_given(target), number=number, **dump_given(part))
+    return cast("MessageRow", messages.make_row(message.message_of(fact.subject), added, fact.time))
