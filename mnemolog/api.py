@@ -204,22 +204,6 @@ ROUTES: Mapping[str, Route] = {
         "Show what an answer was given, and what has changed since",
         errors=(404,),
     ),
-    "retention.get": Route("GET", "/retention", "retention_read", "Show for how many days the tenant's data is kept"),
-    "retention.update": Route(
-        "PATCH",
-        "/retention",
-        "retention_change",
-        "Change for how many days the tenant's data is kept; the nightly sweep deletes what is older",
-        example={"message_days": 30, "memory_days": None},
-    ),
-    "retention.preview": Route(
-        "POST",
-        "/retention/preview",
-        "retention_preview",
-        "Count what a policy would delete now, without setting it",
-        reads=True,
-        example={"message_days": 30},
-    ),
     "audit.history": Route(
         "GET",
         "/audit/history",

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from mnemolog.audit.proof.erasure_receipt import find_uncleaned
+from mnemolog.cli.retention_policy import add_policy_verbs
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_command
 from mnemolog.domain.values.outcomes import Reason
@@ -116,6 +117,7 @@ def _print_sweep(sweep: Sweep, *, as_json: bool) -> None:
 def add_retention(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog retention`."""
     group = add_verbs(parser)
+    add_policy_verbs(group)
     sweep = add_subcommand(
         group, "sweep", "delete now what has expired under the policies; the server does so every night"
     )

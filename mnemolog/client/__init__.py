@@ -53,6 +53,7 @@ from mnemolog.client.models import (
     Version,
 )
 from mnemolog.client.recall import Context, ContextItem, MessageHit, MessageHits
+from mnemolog.client.retention import RetentionPolicy, RetentionPreview
 from mnemolog.client.synchronous import Conversation, Memory
 from mnemolog.domain.values.errors import FolderInUse, MnemologError, Unavailable
 
@@ -88,6 +89,8 @@ __all__ = [
     "Origin",
     "Page",
     "Person",
+    "RetentionPolicy",
+    "RetentionPreview",
     "TooLarge",
     "Unavailable",
     "UndoAnswer",

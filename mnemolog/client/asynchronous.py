@@ -20,6 +20,7 @@ from mnemolog.client.learning import Learned, Origin
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.recall import Context, MessageHits, Sources
 from mnemolog.client.requests import ClientRequest, Name
+from mnemolog.client.retention import Days, RetentionPolicy, RetentionPreview, get_policy, preview_policy, set_policy
 from mnemolog.client.transport import FolderOptions, Token, Verify, merge_settings, open_transport
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
 
@@ -257,6 +258,32 @@ class AsyncMemory:
         `idempotency_key` returns the first erasure, and spares what is newer.
         """
         return await self.send(requests.forget(user, idempotency_key))
+
+    # ---- retention ---------------------------------------------------------------------------------------------------
+
+    async def retention(self) -> RetentionPolicy:
+        """Return for how many days the tenant's memories, messages and usage records are kept."""
+        return await self.send(get_policy())
+
+    async def set_retention(
+        self, *, memory_days: Days = ..., message_days: Days = ..., usage_log_days: Days = ...
+    ) -> RetentionPolicy:
+        """Change the retention policy and return it. None keeps for ever; what is left out stays as it is.
+
+        The next nightly sweep deletes what is older, except under a legal hold. A token needs the right `admin`.
+        Raises Invalid, NotAllowed.
+        """
+        return await self.send(
+            set_policy(memory_days=memory_days, message_days=message_days, usage_log_days=usage_log_days)
+        )
+
+    async def preview_retention(
+        self, *, memory_days: Days = ..., message_days: Days = ..., usage_log_days: Days = ...
+    ) -> RetentionPreview:
+        """Count what a sweep would delete now after `set_retention` with these arguments. Nothing is changed."""
+        return await self.send(
+            preview_policy(memory_days=memory_days, message_days=message_days, usage_log_days=usage_log_days)
+        )
 
     # ---- conversations -----------------------------------------------------------------------------------------------
 

@@ -136,7 +136,8 @@ def _is_missing_data(problem: Json) -> bool:
 
 def _make_error(status: int, said: Json) -> MnemologError:
     """Return the error for a problem."""
-    detail = str(said.get("detail") or f"the server answers {status}")
+    older_form = said["error"] if isinstance(said.get("error"), dict) else {}  # that of /v1
+    detail = str(said.get("detail") or older_form.get("message") or f"the server answers {status}")
     if status == 409:  # noqa: PLR2004 -- Conflict
         return Conflict(detail, said.get("existing"))
     if said.get("reason") == "too-large":

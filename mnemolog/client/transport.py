@@ -6,6 +6,7 @@ Both use the same requests, so they give the same answers.
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import re
 import ssl
@@ -22,6 +23,7 @@ from mnemolog.domain.values.errors import FolderInUse
 
 _TENANT = re.compile(r"[^/\s][^/]*(/[^/]+)?")
 _LONGEST_TENANT = 256
+_log = logging.getLogger("mnemolog")
 _TEMPORARY = ":memory:"
 _HOST = re.compile(r"[\w.-]+:[0-9]+")
 Token = str | Callable[[], str]
@@ -79,6 +81,7 @@ def open_transport(
     options: FolderOptions = _DEFAULTS,
 ) -> Transport:
     """Return the connection to a folder or a server. Raises Invalid, Unavailable."""
+    for_server = [name for name, value in (("token", token), ("verify", verify)) if value]
     if where is None or token is None:
         from mnemolog.runtime.settings.environment import read_server_variables
 
@@ -100,6 +103,8 @@ def open_transport(
     if "://" in place or _HOST.fullmatch(place):
         message = f"{place} is neither a folder nor the URL of a server, which begins with http:// or https://"
         raise Invalid(message)
+    if for_server:
+        _log.warning("%s: not used for a folder; whoever can open it has all rights", " and ".join(for_server))
     if place == _TEMPORARY and not Path(place, "mnemolog.db").exists():  # earlier releases made such a folder
         return FolderTransport(None, options)
     return FolderTransport(Path(place), options)

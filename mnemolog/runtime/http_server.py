@@ -235,7 +235,9 @@ def gateway_settings(settings: Settings, token_key: bytes) -> GatewaySettings:
         tenant_rate=settings.tenant_rate,
         tenant_burst=settings.tenant_burst,
         console=settings.console == "on",
-        mcp_origins=frozenset(origin.strip(" /") for origin in settings.mcp_origins.lower().split(",")),
+        mcp_origins=frozenset(
+            origin.strip(" /").lower() for origin in (*settings.mcp_origins.split(","), *allowed_origins(settings))
+        ),
     )
 
 

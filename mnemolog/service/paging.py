@@ -17,8 +17,8 @@ from mnemolog.service.errors import invalid_argument
 from mnemolog.service.ports import Ports
 
 DEFAULT_LIMIT, MAX_LIMIT = 50, 1_000
-PAGE_BYTES = 8 << 20
-"""The most text and metadata in a page."""
+PAGE_BYTES = 64 << 20
+"""The most text and metadata in a page. It is generous, because older clients take a page for the whole answer."""
 ROWS_AT_ONCE = 64
 """How many rows are read before their size is looked at; each may have a megabyte."""
 Limit = Annotated[int, Field(ge=1, le=MAX_LIMIT, description="how many at most")]

@@ -19,8 +19,8 @@ from mnemolog.service.ports import Ports
 from mnemolog.service.retention_models import (
     PolicyChange,
     PolicyDays,
-    PolicyPreview,
     RetentionPolicy,
+    RetentionPreview,
     RetentionStatus,
     Sweep,
     SweepCount,
@@ -56,13 +56,13 @@ class Retention(UseCases):
         return _make_policy({**row, **request.model_dump(exclude_unset=True), "updated": accepted.facts[0].time})
 
     @use_case("admin")
-    async def preview(self, ctx: Context, request: PolicyDays) -> PolicyPreview:
+    async def preview(self, ctx: Context, request: PolicyDays) -> RetentionPreview:
         """Count what a policy would delete if the sweep ran now."""
         now = self.ports.clock()
         policy = await read_policy(self.ports, ctx.tenant, **request.model_dump(exclude_unset=True))
         deleted, held = await count_expired(self.ports, policy, now)
         self.ports.record_usage(ctx, "count", deleted.total())
-        return PolicyPreview(
+        return RetentionPreview(
             as_of=to_text(now),
             memories=deleted["memories"],
             messages=deleted["messages"],

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Self
+from typing import Self
 
-from pydantic import Field, model_validator
+from pydantic import ConfigDict, Field, NonNegativeInt, model_validator
 
 from mnemolog.domain.aggregates.policy import Days
 from mnemolog.domain.values.schema import Instant
 from mnemolog.service.models import RequestModel, ResultModel, Timestamp
 
-DaysKept = Annotated[Days | None, Field(description="days; null keeps for ever; without it, as it is set")]
-
 
 class PolicyDays(RequestModel):
-    """Parts of a retention policy."""
+    """Parts of a retention policy: null keeps for ever, and what is absent stays as it is set."""
 
-    memory_days: DaysKept = None
-    message_days: DaysKept = None
-    usage_log_days: DaysKept = None
+    memory_days: Days | None = None
+    message_days: Days | None = None
+    usage_log_days: Days | None = None
 
 
 class PolicyChange(PolicyDays):
@@ -33,23 +31,28 @@ class PolicyChange(PolicyDays):
 
 
 class RetentionPolicy(ResultModel):
-    """For how many days a tenant's data is kept; null means for ever. The times are null until it is first set."""
+    """For how many days a tenant's data is kept; null means for ever. The times are null until it is first set.
 
-    memory_days: int | None
-    message_days: int | None
-    usage_log_days: int | None
-    created: Timestamp | None
-    updated: Timestamp | None
+    The names in JSON are those of SAP's SDK, whose route is the policy's only one.
+    """
+
+    model_config = ConfigDict(title="RetentionConfig", json_schema_serialization_defaults_required=True)
+    id: int = 1
+    message_days: NonNegativeInt | None = Field(serialization_alias="messageDays")
+    memory_days: NonNegativeInt | None = Field(serialization_alias="memoryDays")
+    usage_log_days: NonNegativeInt | None = Field(serialization_alias="usageLogDays")
+    created: Timestamp | None = Field(serialization_alias="createTimestamp")
+    updated: Timestamp | None = Field(serialization_alias="updateTimestamp")
 
 
-class PolicyPreview(ResultModel):
+class RetentionPreview(ResultModel):
     """What a sweep would delete. `held` counts the memories and messages that are as old, but under a legal hold."""
 
-    as_of: Timestamp
+    as_of: Timestamp = Field(serialization_alias="asOf")
     memories: int
     messages: int
-    usage_logs: int
-    held: int
+    usage_logs: int = Field(serialization_alias="usageLogs")
+    held: int = Field(default=0, exclude_if=lambda count: not count)
 
 
 class SweepRequest(RequestModel):

@@ -86,8 +86,11 @@ async def answer_message(call: Call) -> Response:
 def _check_origin(call: Call) -> None:
     """Refuse the pages of other sites, as the protocol demands. Programs send no `Origin`."""
     origin, host = (call.request.headers.get(name, "").lower() for name in ("origin", "host"))
-    if origin and origin not in {f"http://{host}", f"https://{host}", *call.gateway.settings.mcp_origins}:
-        raise Problem(Failure.FORBIDDEN, "this Origin is neither the server's own nor in MNEMOLOG_MCP_ORIGINS")
+    allowed = {f"http://{host}", f"https://{host}", *call.gateway.settings.mcp_origins}
+    # Without authentication the origin is the only guard, so `*` does not count then.
+    if origin and origin not in allowed and ("*" not in allowed or call.gateway.settings.no_auth):
+        detail = "this Origin is neither the server's own, nor in MNEMOLOG_CORS or MNEMOLOG_MCP_ORIGINS"
+        raise Problem(Failure.FORBIDDEN, detail)
 
 
 @cache

@@ -23,6 +23,7 @@ from pydantic.json_schema import SkipJsonSchema
 from mnemolog.client import recall, requests
 from mnemolog.client.requests import ClientRequest
 from mnemolog.domain.values.errors import MnemologError
+from mnemolog.gateway.mcp.arguments import CarefulServer
 from mnemolog.gateway.mcp.results import (
     MAX_ITEMS,
     Deleted,
@@ -124,7 +125,7 @@ Limit = Annotated[int, Field(ge=1, le=MAX_ITEMS)]
 def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bool = False) -> MCPServer[Any]:
     """Return a server with the tools. `find_caller` returns the connected caller; `retire` is instead of erasing."""
     with _keep_logging():
-        made: MCPServer[Any] = MCPServer(
+        made = CarefulServer(
             "mnemolog", title="Memory", instructions=_INSTRUCTIONS, version=read_version(), subscriptions=False
         )
 

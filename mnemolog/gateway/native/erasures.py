@@ -15,10 +15,9 @@ from mnemolog.gateway.datarobot.sessions import session_of
 from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of, take
 from mnemolog.gateway.responses import answer, answer_no_content
-from mnemolog.gateway.sap.formats import RetentionPreview
 from mnemolog.gateway.sap.handlers import RETENTION
 from mnemolog.service.erasure import Erasure, ErasurePreview, ErasureRequest
-from mnemolog.service.retention_models import PolicyDays
+from mnemolog.service.retention_models import PolicyDays, RetentionPreview
 
 _TENANT_SECONDS = 5.0
 ERASURE = Shape(ErasureRequest, {"kind": "kind", "id": "id", "agentID": "agent", "invokerID": "invoker"})
@@ -26,13 +25,10 @@ ERASURE = Shape(ErasureRequest, {"kind": "kind", "id": "id", "agentID": "agent",
 
 async def preview(call: Call) -> Response:
     """Count what a policy would delete if the sweep ran now. Missing fields keep the current setting."""
-    days = take(RETENTION, await parsing.parse_body(call)).model_dump(exclude_unset=True)
+    body = await parsing.parse_body(call)
+    days = take(RETENTION, body).model_dump(exclude_unset=True) if body else {}
     counts = await call.services.retention.preview(call.context, PolicyDays(**days))
-    return answer(
-        RetentionPreview(
-            asOf=counts.as_of, memories=counts.memories, messages=counts.messages, usageLogs=counts.usage_logs
-        )
-    )
+    return answer(counts.model_dump(by_alias=True))
 
 
 async def preview_erasure(call: Call) -> Response:

@@ -41,10 +41,13 @@ def make_operation(name: str, route: Route) -> Operation:
         # An argument counts wherever it is sent: ignoring one could widen a list or an erasure.
         query = parsing.query(call.request)
         arguments = {field: _parse_value(query, field, fields[field]) for field in query if field in fields}
-        if route.has_body:
-            arguments |= await parsing.parse_body(call)
-        elif fields and "json" in call.request.headers.get("content-type", ""):
-            arguments = await parsing.parse_body(call) | arguments
+        if route.has_body or (fields and "json" in call.request.headers.get("content-type", "")):
+            body = await parsing.parse_body(call)
+            for field in arguments.keys() & body.keys():
+                if body[field] is not None and str(body[field]) != str(arguments[field]):
+                    detail = "is in the query and in the body, with different values; give one"
+                    raise invalid(detail, "query", field)
+            arguments = body | arguments
         for field in in_path:
             if arguments.setdefault(field, call.request.path_params[field]) != call.request.path_params[field]:
                 detail = "is given by the path; leave it out"

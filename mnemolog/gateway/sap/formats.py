@@ -2,7 +2,6 @@
 
 from typing import Any, Literal, NotRequired
 
-from pydantic import NonNegativeInt
 from typing_extensions import TypedDict  # pydantic takes no other before Python 3.12
 
 from mnemolog.service.models import Timestamp
@@ -44,26 +43,6 @@ class Message(TypedDict):
 Memories = TypedDict("Memories", {"@odata.count": NotRequired[int], "value": list[Memory]})
 SearchResults = TypedDict("SearchResults", {"@odata.count": NotRequired[int], "value": list[SearchResult]})
 Messages = TypedDict("Messages", {"@odata.count": NotRequired[int], "value": list[Message]})
-
-
-class RetentionConfig(TypedDict):
-    """The retention policy in days; null keeps for ever."""
-
-    id: int
-    messageDays: NonNegativeInt | None
-    memoryDays: NonNegativeInt | None
-    usageLogDays: NonNegativeInt | None
-    createTimestamp: Timestamp | None
-    updateTimestamp: Timestamp | None
-
-
-class RetentionPreview(TypedDict):
-    """What a sweep would delete now. What a legal hold keeps is not counted."""
-
-    asOf: Timestamp
-    memories: int
-    messages: int
-    usageLogs: int
 
 
 class Error(TypedDict):

@@ -186,15 +186,4 @@ def _unquote_id(call: Call) -> str:
 
 
 def _render_policy(kept: RetentionPolicy) -> Response:
-    return answer(
-        formats.RetentionConfig(
-            {
-                "id": 1,
-                "messageDays": kept.message_days,
-                "memoryDays": kept.memory_days,
-                "usageLogDays": kept.usage_log_days,
-                "createTimestamp": kept.created,
-                "updateTimestamp": kept.updated,
-            }
-        )
-    )
+    return answer(kept.model_dump(by_alias=True))

@@ -7,6 +7,7 @@ from mnemolog.gateway.auth.authentication import Token
 from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.parsing import schema_of
 from mnemolog.gateway.sap import formats, handlers
+from mnemolog.service.retention_models import RetentionPolicy
 
 _TEXT = {"type": "string"}
 _UNBOUND = {"type": "integer", "minimum": 0}
@@ -174,7 +175,7 @@ SAP = (
         summary="Show the tenant's retention policy",
         entrance="client",
         effect="read",
-        answer=formats.RetentionConfig,
+        answer=RetentionPolicy,
     ),
     Operation(
         method="PATCH",
@@ -188,7 +189,7 @@ SAP = (
         effect="write",
         body=schema_of(handlers.RETENTION),
         example={"messageDays": 30, "memoryDays": None},
-        answer=formats.RetentionConfig,
+        answer=RetentionPolicy,
         errors=(400, 403),
     ),
 )

@@ -1,0 +1,68 @@
+"""The retention policy: what the clients return of it, and their requests."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from datetime import datetime
+from types import EllipsisType
+from typing import TypeVar
+
+from mnemolog.client.models import Json
+from mnemolog.client.requests import ClientRequest
+
+_PATH = "/v1/admin/retentionConfig"
+"""The route of SAP's SDK, which servers of every release have."""
+_JSON_NAMES = {"memory_days": "memoryDays", "message_days": "messageDays", "usage_log_days": "usageLogDays"}
+T = TypeVar("T")
+Days = int | EllipsisType | None
+"""A number of days, None for ever, or `...` for as it is set."""
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionPolicy:
+    """For how many days the tenant's data is kept; None means for ever. `updated` is None until it is first set."""
+
+    memory_days: int | None
+    message_days: int | None
+    usage_log_days: int | None
+    updated: datetime | None
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionPreview:
+    """What a sweep would delete now. `held` counts the memories and messages that are as old, but under a hold."""
+
+    memories: int
+    messages: int
+    usage_logs: int
+    held: int
+
+
+def get_policy() -> ClientRequest[RetentionPolicy]:
+    """Return the policy."""
+    return ClientRequest("GET", _PATH, _parse_policy, operation="retention.get")
+
+
+def set_policy(**days: Days) -> ClientRequest[RetentionPolicy]:
+    """Change the policy."""
+    return _add_days(ClientRequest("PATCH", _PATH, _parse_policy, operation="retention.update"), days)
+
+
+def preview_policy(**days: Days) -> ClientRequest[RetentionPreview]:
+    """Count what a policy would delete."""
+    return _add_days(ClientRequest("POST", f"{_PATH}/preview", _parse_preview, operation="retention.preview"), days)
+
+
+def _add_days(request: ClientRequest[T], days: Mapping[str, Days]) -> ClientRequest[T]:
+    arguments: Json = {name: value for name, value in days.items() if value is not ...}
+    return replace(request, arguments=arguments, body={_JSON_NAMES[name]: value for name, value in arguments.items()})
+
+
+def _parse_policy(policy: Json) -> RetentionPolicy:
+    updated = policy["updateTimestamp"] and datetime.fromisoformat(policy["updateTimestamp"])
+    return RetentionPolicy(**{name: policy[json_name] for name, json_name in _JSON_NAMES.items()}, updated=updated)
+
+
+def _parse_preview(preview: Json) -> RetentionPreview:
+    return RetentionPreview(preview["memories"], preview["messages"], preview["usageLogs"], preview.get("held", 0))

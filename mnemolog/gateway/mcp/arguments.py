@@ -1,0 +1,58 @@
+"""Arguments that a tool does not have. The library would drop them, and a model would believe that they counted."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from mcp.server.mcpserver import Context, MCPServer
+from mcp.server.mcpserver.exceptions import ToolError
+from mcp_types import CallToolResult, InputRequiredResult, TextContent
+from pydantic_core import to_json
+
+from mnemolog.service.spelling import guess_name
+
+_MAX_NAMES = 8
+_MAX_NAME_CHARACTERS = 40
+_PRECAUTIONS = ("dry_run", "preview")
+_CONNECTION = ("user", "agent")
+
+
+class CarefulServer(MCPServer[Any]):
+    """Runs a call that has unknown arguments, and names them as `ignored` in its result.
+
+    A change that the caller only wanted to try is refused instead.
+    """
+
+    async def call_tool(
+        self, name: str, arguments: dict[str, Any], context: Context[Any, Any] | None = None
+    ) -> CallToolResult | InputRequiredResult:
+        """Call a tool. Raises ToolError."""
+        tool = self._tool_manager.get_tool(name)
+        known = [] if tool is None else list(tool.parameters["properties"])
+        unknown = _find_unknown(arguments, known)
+        if tool and tool.annotations and not tool.annotations.read_only_hint:
+            for argument in unknown:
+                if guess_name(argument, _PRECAUTIONS) and arguments.get(argument) not in (False, "false"):
+                    message = f"nothing was done: {name} has no argument `{argument}`, and cannot be tried out"
+                    raise ToolError(message)
+        result = await super().call_tool(name, arguments, context)
+        if unknown and isinstance(result, CallToolResult) and result.structured_content is not None:
+            structured = {**result.structured_content, "ignored": _explain(name, unknown, known)}
+            text = TextContent(type="text", text=to_json(structured, indent=2).decode())
+            return result.model_copy(update={"structured_content": structured, "content": [text]})
+        return result
+
+
+def _find_unknown(arguments: Mapping[str, Any], known: Sequence[str]) -> list[str]:
+    """Return the names of unknown arguments. Empty ones do not count: clients send them for what they leave out."""
+    return [name for name, value in arguments.items() if name not in known and value not in (None, "", [], {})]
+
+
+def _explain(tool: str, unknown: Sequence[str], known: Sequence[str]) -> str:
+    names = ", ".join(f"`{name[:_MAX_NAME_CHARACTERS]}`" for name in unknown[:_MAX_NAMES])
+    more = " and more" if len(unknown) > _MAX_NAMES else ""
+    explanation = f"{names}{more} had no effect: {tool} takes only {', '.join(known)}."
+    if any(guess_name(name, _CONNECTION) for name in unknown[:_MAX_NAMES]):
+        return f"{explanation} The connection decides whose memory this is."
+    return f"{explanation} Anything else belongs into metadata." if "metadata" in known else explanation
