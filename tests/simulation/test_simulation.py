@@ -20,6 +20,7 @@ import pytest
 
 from tests.simulation.forgetting import ForgettingWorld
 from tests.simulation.judge import QUESTIONS
+from tests.simulation.restoring import RestoringWorld
 from tests.simulation.world import World
 
 pytestmark = pytest.mark.simulation
@@ -129,6 +130,21 @@ def test_guarantee_7_an_erasure_takes_all_before_its_call_and_nothing_after_its_
             await world.judge_edges()
             for question in ("views", "chains", "determinism", "audit"):
                 await QUESTIONS[question](world)
+        except Exception:  # noqa: BLE001 -- reported with its seed
+            pytest.fail(_named(seed))
+
+    for seed in seeds[::8]:
+        asyncio.run(live(seed))
+
+
+def test_guarantee_7_a_restored_backup_protects_as_the_log_did(seeds: range, tmp_path: Path) -> None:
+    """Nothing erased is back and nothing else is lost; holds, undos, retirements and policies are as they were."""
+
+    async def live(seed: int) -> None:
+        world = RestoringWorld(seed)
+        try:
+            await world.live(MOMENTS)
+            await world.judge_restores(tmp_path / str(seed))
         except Exception:  # noqa: BLE001 -- reported with its seed
             pytest.fail(_named(seed))
 

@@ -32,6 +32,7 @@ from mnemolog.domain.aggregates.space import SpaceDeleted
 from mnemolog.domain.codec import decode_fact, link_of
 from mnemolog.domain.custody import OnRestore, select_types
 from mnemolog.domain.erasure.owner import OwnerErased
+from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.errors import Malformed, MnemologError
@@ -282,6 +283,7 @@ class _Partition:
 
     def __init__(self, erasures: Erasures) -> None:
         self._links = erasures.links
+        self._has_identity = erasures.origins is not None
         self._until = from_text(erasures.created)
         self._found: dict[str, ErasureRecord] = {}
         self._hidden: set[tuple[str, str]] = set()
@@ -297,7 +299,7 @@ class _Partition:
             return
         self._origins.update(list_origins(record))
         kind = record.headers["ce_type"]
-        if kind in ERASED and from_text(record.headers["ce_time"]) <= self._until:
+        if kind in ERASED and self._must_be_listed(record):
             took = canonical_json.reread(record.value)["body"]["took"]
             self._unknown += sum(bytes.fromhex(gone["link"]) not in self._links for gone in took)
         if kind in ACCESS:
@@ -308,6 +310,12 @@ class _Partition:
             line = self._links.get(link_of(record))
             if line is not None:
                 self._found[record.key] = ErasureRecord(line.how, line.stream, line.subject)
+
+    def _must_be_listed(self, erasure: FactRecord) -> bool:
+        """What workers erase during a restore may look older than the list, after the clock was set back."""
+        if self._has_identity and erasure.headers["actor"].startswith(WORKERS):
+            return False
+        return from_text(erasure.headers["ce_time"]) <= self._until
 
     def _track_credential(self, record: FactRecord) -> None:
         fact = decode_fact(record)
