@@ -5,6 +5,9 @@ A record is its writer's statement, and may name any id. So ids are resolved wit
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
+
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd, get_version, is_current
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.recall.query import keep_ends
@@ -15,11 +18,12 @@ from mnemolog.service.errors import not_found_error
 from mnemolog.service.memories import Memories
 from mnemolog.service.memory_models import EntryId, SearchRequest
 from mnemolog.service.ownership import normalize_id
-from mnemolog.service.paging import ROWS_AT_ONCE, read_page
+from mnemolog.service.paging import PAGE_BYTES, ROWS_AT_ONCE, read_page
 from mnemolog.service.recall_models import AnswerQuery, GivenItem, GivenRecord, Status
 from mnemolog.service.use_case import UseCases, use_case
 
 _LONGEST_QUERY = 5_000
+_TRUNCATED_LENGTH = 500
 
 
 class Answers(UseCases):
@@ -43,15 +47,32 @@ class Answers(UseCases):
         """Return what an answer was given, and what has become of it."""
         answer = await Conversations(self.ports).get_row(ctx, request.id)
         if "given" in answer:
-            items = [await self._resolve(ctx, one["id"], one["version"]) for one in answer["given"]]
+            items = await self._resolve_all(ctx, [(one["id"], one["version"]) for one in answer["given"]])
             return GivenRecord(source="recorded", query=None, items=items)
         query, items = await self._find_question(ctx.tenant, answer), []
         if query:
             as_of = to_text(answer.get("said", answer["created"]))
             search = SearchRequest(query=query, user=answer["invoker"], agent=answer["agent"], as_of=as_of)
-            hits = await Memories(self.ports).search(ctx, search)
-            items = [await self._resolve(ctx, hit.id, hit.version) for hit in hits.items]
+            # The query is a message's text and not the caller's, so the usage log must not get a copy of it.
+            hits = await Memories(replace(self.ports, recorder=None)).search(ctx, search)
+            self.ports.record_usage(ctx, "audit", len(hits.items), agent=answer["agent"], invoker=answer["invoker"])
+            items = await self._resolve_all(ctx, [(hit.id, hit.version) for hit in hits.items])
         return GivenRecord(source="reconstructed", query=query, items=items)
+
+    async def _resolve_all(self, ctx: Context, given: Sequence[tuple[str, int]]) -> list[GivenItem]:
+        """Return every item, so that no reader needs pages. Texts that do not fit into a page are truncated."""
+        items, room = [], PAGE_BYTES
+        for identifier, version in given:
+            item = await self._resolve(ctx, identifier, version)
+            texts = {name: text for name in ("text", "current_text") if (text := getattr(item, name)) is not None}
+            size = sum(len(text.encode()) for text in texts.values())
+            if size > room and any(len(text) > _TRUNCATED_LENGTH for text in texts.values()):
+                beginnings = {name: text[:_TRUNCATED_LENGTH] for name, text in texts.items()}
+                item = item.model_copy(update={**beginnings, "truncated": True})
+            else:
+                room -= size
+            items.append(item)
+        return items
 
     async def _resolve(self, ctx: Context, identifier: str, version: int) -> GivenItem:
         status: Status

@@ -227,11 +227,7 @@ async def _anonymize_usage(tenant: str, held: Sequence[str], usage: Usage) -> in
 
     So whoever may erase a tenant cannot erase the traces of reading it.
     """
-    records = await usage.records(UsageFilter(tenant))
-    named = {one.key for one in records if (any(one.scope) or one.queries) and one.scope.invoker not in held}
-    if named:
-        await usage.remove(UsageFilter(tenant))
-        await usage.write(
-            [replace(one, scope=UsageScope(), queries=()) if one.key in named else one for one in records]
-        )
-    return len(named)
+    return await usage.redact(
+        lambda record: record if record.scope.invoker in held else replace(record, scope=UsageScope(), queries=()),
+        UsageFilter(tenant),
+    )

@@ -8,6 +8,7 @@
 4. The last use of each credential is written at most once a minute, and when the process stops.
 5. Reads that find nothing of a person who was just erased are counted without name and query: whoever checks that
    somebody is gone must not store them again.
+6. A gateway that is not told of erasures never writes a query twice, or it would bring back what was erased meanwhile.
 """
 
 from __future__ import annotations
@@ -56,6 +57,7 @@ class Recorder:
         counts: bool = True,
         queries: bool = False,
         most: int = _MOST,
+        told_of_erasures: bool = True,
     ) -> None:
         """`clock` is in µs, `entropy` returns random bytes, `queries` keeps query texts, `most` limits the records.
 
@@ -68,6 +70,8 @@ class Recorder:
         self._entropy = entropy
         self._mode = "queries" if queries else "counts" if counts else "off"
         self._most = most
+        self._told_of_erasures = told_of_erasures
+        """False if other processes erase without a call of `forget`."""
         self._rolling: dict[_Of, _OpenRecord] = {}
         self._changed: set[_Of] = set()
         self._taken: dict[_Of, _OpenRecord] = {}
@@ -113,6 +117,9 @@ class Recorder:
     def take(self) -> Sequence[UsageRecord]:
         """Return the changed records. Call `mark_written` or `put_back` before the next `take`."""
         with self._lock:
+            if not self._told_of_erasures:
+                for which in [which for which in self._changed if self._rolling[which].queries]:
+                    self._close(which)
             self._taken = {which: self._rolling[which] for which in self._changed}
             self._changed = set()
             return [rolling.now() for rolling in self._taken.values()]
@@ -138,8 +145,16 @@ class Recorder:
             self._taken = {}
 
     def forget(self, wanted: UsageFilter) -> None:
-        """Drop records that are about to be deleted, so that they are not written again."""
+        """Drop records that are about to be deleted, so that they are not written again.
+
+        With `queries_in`, only their queries are about to be deleted.
+        """
         with self.writing, self._lock:
+            if wanted.queries_in is not None:
+                for which in [which for which, old in self._rolling.items() if old.queries and wanted.fits(old.now())]:
+                    self._rolling[which].queries = ()
+                    self._close(which)
+                return
             if wanted.invoker is not None and wanted.agent is None:
                 self._erased[hash((wanted.tenant, wanted.invoker))] = None
                 if len(self._erased) > self._most:
@@ -152,19 +167,15 @@ class Recorder:
         """Remove scopes and queries from a tenant's records, except from those about the people in `but`."""
         with self.writing, self._lock:
             for which in [which for which in self._rolling if which[0] == tenant and which[3].invoker not in but]:
-                rolling = self._rolling.pop(which)
-                if which in self._changed:
-                    rolling.record, rolling.queries = replace(rolling.record, scope=UsageScope()), ()
-                    closed = (*which[:3], UsageScope(stream=rolling.record.key))  # no later read has this scope
-                    self._rolling[closed] = rolling
-                    self._changed.remove(which)
-                    self._changed.add(closed)
+                rolling = self._rolling[which]
+                rolling.record, rolling.queries = replace(rolling.record, scope=UsageScope()), ()
+                self._close(which)
 
     def find(self, wanted: UsageFilter) -> Sequence[UsageRecord]:
         """Return the matching records that the usage log may not have yet."""
         with self._lock:
             unwritten = (*self._taken.values(), *(self._rolling[which] for which in self._changed))
-            return [rolling.now() for rolling in unwritten if wanted.fits(rolling.record)]
+            return [record for rolling in unwritten if wanted.fits(record := rolling.now())]
 
     def record_use(self, tenant: str, actor: str) -> None:
         """Note that a client or a token is being used, for whatever request."""
@@ -188,6 +199,16 @@ class Recorder:
             self._uses_written |= {(use.tenant, use.actor): use.at for use in uses}
             for who in [who for who, at in self._uses.items() if at < old and self._uses_written.get(who) == at]:
                 del self._uses[who], self._uses_written[who]
+
+    def _close(self, which: _Of) -> None:
+        """Let a record take no further reads. If it has changed, it is still written."""
+        rolling = self._rolling.pop(which)
+        if which in self._changed:
+            record = rolling.record
+            closed = (*which[:3], record.scope._replace(stream=record.key))  # no later read has this scope
+            self._rolling[closed] = rolling
+            self._changed.remove(which)
+            self._changed.add(closed)
 
     def _start_record(self, which: _Of, at: int) -> _OpenRecord | None:
         """Start a new record, or return None if there is no room."""

@@ -86,7 +86,10 @@ class TurnContext(ResultModel):
 
 
 class GivenItem(ResultModel):
-    """Something that an answer was given: its `text` then, and now. What the reader may not see looks erased."""
+    """Something that an answer was given: its `text` then, and now. What the reader may not see looks erased.
+
+    Once the texts of a record exceed 8 MiB, further items are `truncated`: they have only the beginning of their texts.
+    """
 
     id: str
     version: int
@@ -97,6 +100,7 @@ class GivenItem(ResultModel):
     user: str | None = None
     agent: str | None = None
     conversation: str | None = None
+    truncated: bool = False
 
 
 class GivenRecord(ResultModel):

@@ -12,7 +12,15 @@ from typing import TypeVar
 
 import pytest
 
-from mnemolog.domain.ports.usage import LastUse, Usage, UsageFilter, UsageRecord, UsageScope, slot_of_scope
+from mnemolog.domain.ports.usage import (
+    LastUse,
+    Usage,
+    UsageFilter,
+    UsageRecord,
+    UsageScope,
+    drop_queries,
+    slot_of_scope,
+)
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.ids import make_id
 from mnemolog.workers.usage.kafka import KafkaUsage
@@ -134,6 +142,37 @@ def test_several_selections_are_removed_together(opened: Opened) -> None:
         assert await usage.records(UsageFilter()) == records[9:]
 
     run(opened, remove)
+
+
+def test_queries_are_redacted_by_slot_and_the_counts_stay(opened: Opened) -> None:
+    ann, later, bob = (
+        replace(one, queries=("fever",)) for one in (used(1), used(5), used(2, UsageScope("bot", "bob")))
+    )
+    wanted = UsageFilter("acme", before=later.first, queries_in=slot_of_scope("acme", ANN))
+
+    async def redact(usage: Usage) -> None:
+        await usage.write([ann, bob, used(3), later])
+        assert await usage.records(wanted) == [ann]
+        assert await usage.redact(drop_queries, wanted) == 1
+        assert await usage.redact(drop_queries, wanted) == 0
+
+    run(opened, redact)
+    assert run(opened, lambda usage: usage.records(UsageFilter())) == [used(1), bob, used(3), later]
+
+
+def test_an_interrupted_redaction_loses_no_record(opened: Opened) -> None:
+    records = [replace(used(n), queries=("fever",)) for n in range(120)]
+
+    def die_late(record: UsageRecord) -> UsageRecord:
+        if record == records[110]:
+            raise InterruptedError
+        return drop_queries(record)
+
+    run(opened, lambda usage: usage.write(records))
+    with pytest.raises(InterruptedError):
+        run(opened, lambda usage: usage.redact(die_late, UsageFilter("acme")))
+    left = run(opened, lambda usage: usage.records(UsageFilter()))
+    assert [drop_queries(record) for record in left] == [used(n) for n in range(120)]
 
 
 def test_the_last_use_of_a_credential_stays(opened: Opened) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, select_newest
 
@@ -33,6 +33,13 @@ class MemoryUsage:
         for record in gone:
             del self._kept[record.key]
         return len(gone)
+
+    async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
+        """Replace the matching records; return how many have changed."""
+        matching = {record for wanted in selections for record in await self.records(wanted)}
+        changed = [change(record) for record in matching if change(record) != record]
+        await self.write(changed)
+        return len(changed)
 
     async def write_uses(self, uses: Sequence[LastUse]) -> None:
         """Store when credentials were last used."""

@@ -116,16 +116,13 @@ class RestoringWorld(World):
         return histories
 
     async def read_visible(self):
-        """Return by id the row of each memory, message, space and session that is neither erased nor hidden."""
+        """Return by id the memories, messages, spaces and sessions that are neither erased nor hidden."""
         queries, rows = StoreQueries(self.store, self.partitions), {}
-        for kind, read in {
-            "memory": queries.memory,
-            "message": queries.message,
-            "space": None,
-            "session": None,
-        }.items():
+        for kind in ("memory", "message", "space", "session"):  # a session is hidden with its space
+            read = {"memory": queries.memory, "message": queries.message}.get(kind)
             for tenant, identifier in self.clients.ids[kind]:
-                if await queries.live(tenant, kind, identifier):
+                in_sight = kind != "session" or self.clients.spaces[identifier] in rows
+                if in_sight and await queries.live(tenant, kind, identifier):
                     rows[identifier] = await read(tenant, identifier) if read else {}
         return rows
 

@@ -56,13 +56,16 @@ class KafkaUsage:
         return len(await self.records(wanted))
 
     async def count_uncompacted(self, wanted: UsageFilter) -> Counter[int]:
-        """Count, by partition, the matching records that were removed but can still be read. Raises Unavailable."""
+        """Count, by partition, the matching records that were removed or redacted but can still be read."""
         found: dict[bytes, UsageRecord] = {}
         counts = Counter[int]()
 
         def take(record: ConsumerRecord) -> None:
-            counts[record.partition] += record.value is None and record.key in found
+            old = found.get(record.key)
             _take_record([wanted], found, record)
+            new = found.get(record.key)
+            if old is not None and (new is None or new.scope != old.scope or (old.queries and not new.queries)):
+                counts[record.partition] += 1
 
         for partition in range(self._cluster.partitions):
             await self._read(partition, take)
@@ -73,6 +76,12 @@ class KafkaUsage:
         gone = await self._find_records(selections)
         await self._send([(self._find_partition(record.key), record.key.encode(), None) for record in gone])
         return len(gone)
+
+    async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
+        """Write the matching records again; compaction removes what they were. Raises Unavailable."""
+        changed = [new for old in await self._find_records(selections) if (new := change(old)) != old]
+        await self.write(changed)
+        return len(changed)
 
     async def write_uses(self, uses: Sequence[LastUse]) -> None:
         """Store when credentials were last used. Raises Unavailable."""

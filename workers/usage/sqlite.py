@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -27,6 +27,12 @@ CREATE INDEX IF NOT EXISTS usage_owner ON usage (tenant, invoker, agent) WHERE i
 CREATE INDEX IF NOT EXISTS usage_stream ON usage (stream) WHERE stream IS NOT NULL;
 CREATE TABLE IF NOT EXISTS last_uses (tenant TEXT, actor TEXT, at INTEGER, PRIMARY KEY (tenant, actor)) WITHOUT ROWID;
 """
+_HAS_QUERIES = """instr(CAST(value AS TEXT), '"queries":[')"""
+_SLOT = "substr(key, 16, 3)"
+_QUERIES_INDEX = f"CREATE INDEX IF NOT EXISTS usage_queries ON usage (tenant, {_SLOT}) WHERE {_HAS_QUERIES}"
+"""It is made at the first redaction, so that an older file can still be read on a read-only disk."""
+_WRITE = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
+_READ = "SELECT key, value FROM usage WHERE key = ?"
 _AT_ONCE = 50
 """Rows in one transaction: some milliseconds."""
 _BETWEEN = 0.002
@@ -49,11 +55,10 @@ class SqliteUsage:
 
     async def write(self, records: Sequence[UsageRecord]) -> None:
         """Store records; of those with the same key, the newest stays."""
-        sql = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
         for start in range(0, len(records), _AT_ONCE):
             with self._translate_errors(), self._database as database:
                 database.execute("BEGIN IMMEDIATE")
-                database.executemany(sql, map(_make_row, records[start : start + _AT_ONCE]))
+                database.executemany(_WRITE, map(_make_row, records[start : start + _AT_ONCE]))
             await asyncio.sleep(_BETWEEN)
 
     async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
@@ -91,6 +96,31 @@ class SqliteUsage:
                 return total
             await asyncio.sleep(_BETWEEN)
 
+    async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
+        """Replace the matching records, a few at a time; return how many have changed."""
+        total = 0
+        for wanted in selections:
+            with self._translate_errors():
+                self._database.execute(_QUERIES_INDEX)
+                those, values = _build_selection(wanted, indexed=True)
+                keys = [key for (key,) in self._database.execute(f"SELECT key FROM {those}", values)]  # noqa: S608
+            for start in range(0, len(keys), _AT_ONCE):
+                if start:
+                    await asyncio.sleep(_BETWEEN)
+                total += self._redact_rows(change, keys[start : start + _AT_ONCE])
+        return total
+
+    def _redact_rows(self, change: Callable[[UsageRecord], UsageRecord], keys: Sequence[str]) -> int:
+        """Read and write in one transaction, so that no count is lost and no deleted record comes back."""
+        with self._translate_errors(), self._database as database:
+            database.execute("BEGIN IMMEDIATE")
+            records = [decode_usage(*row) for key in keys for row in database.execute(_READ, [key])]
+            changed = [new for old in records if (new := change(old)) != old]
+            if changed:
+                database.executemany(_WRITE, map(_make_row, changed))
+                database.execute(ERASED)
+        return len(changed)
+
     async def write_uses(self, uses: Sequence[LastUse]) -> None:
         """Store when credentials were last used."""
         with self._translate_errors(), self._database as database:
@@ -121,11 +151,11 @@ def _make_row(record: UsageRecord) -> tuple[object, ...]:
     return (record.key, *names, record.actor, encode_usage(record))
 
 
-def _build_selection(wanted: UsageFilter) -> tuple[str, tuple[object, ...]]:
+def _build_selection(wanted: UsageFilter, *, indexed: bool = False) -> tuple[str, tuple[object, ...]]:
     """Return the table and condition that select records, as SQL, and the condition's values.
 
     For a stream or an owner it names the index to use: SQLite would prefer the one by time, and read all of the
-    tenant's rows.
+    tenant's rows. `indexed` says that the index of queries exists.
     """
     given: list[tuple[str, object]] = [
         ("tenant = ?", wanted.tenant),
@@ -135,11 +165,14 @@ def _build_selection(wanted: UsageFilter) -> tuple[str, tuple[object, ...]]:
         ("actor = ?", wanted.actor),
         ("first >= ?", wanted.since),
         ("first < ?", wanted.before),
+        (f"{_HAS_QUERIES} AND {_SLOT} = ?", None if wanted.queries_in is None else f"{wanted.queries_in:03x}"),
     ]
     used = [(text, value) for text, value in given if value is not None]
     where, values = " AND ".join(text for text, _ in used) or "true", tuple(value for _, value in used)
     index = ""
-    if wanted.stream is not None:
+    if indexed and wanted.queries_in is not None:
+        index = "INDEXED BY usage_queries"
+    elif wanted.stream is not None:
         index = "INDEXED BY usage_stream"
     elif wanted.tenant is not None and wanted.invoker is not None:
         index = "INDEXED BY usage_owner"

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from mnemolog.audit.log_reader import Facts, pages
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import time_in
 from mnemolog.domain.values.records import CONTROL_KEY
@@ -45,6 +46,8 @@ class Footprint:
     """The commands in its slots that still have facts with content."""
     wide: bool = False
     """Whether it covers more than one stream."""
+    queries: UsageFilter | None = None
+    """The usage records whose queries go with it, if it is a memory or a message."""
 
 
 def name_thing(stream: str, subject: str) -> str:

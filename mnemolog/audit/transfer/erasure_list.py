@@ -35,6 +35,7 @@ from mnemolog.domain.erasure.owner import OwnerErased
 from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
+from mnemolog.domain.revisions import RESTORER
 from mnemolog.domain.values.errors import Malformed, MnemologError
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import own_id
@@ -297,7 +298,8 @@ class _Partition:
             return
         if record.key == CONTROL_KEY:
             return
-        self._origins.update(list_origins(record))
+        if record.headers["actor"] != RESTORER or record.headers["ordinal"] != "0":  # the backup may have been empty
+            self._origins.update(list_origins(record))
         kind = record.headers["ce_type"]
         if kind in ERASED and self._must_be_listed(record):
             took = canonical_json.reread(record.value)["body"]["took"]

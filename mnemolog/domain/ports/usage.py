@@ -7,26 +7,31 @@
 4. Usage records are no facts: no decision depends on them, and a killed process may lose its last seconds.
 5. `OwnerErased` erases the records that name the owner, `PersonErasing` all that name the person. The records of a
    session or space are erased with the last of its facts.
-6. Only earlier reads are erased: a later read of the same names found nothing, and is recorded as such.
-7. Beside the records it keeps when each credential was last used, for reads, writes and refused requests alike. These
+6. A query may repeat a message or a memory in any words. So erasing one of these erases the queries in its owner's
+   records; the counts stay. The fact does not name the owner, so this goes by the owner's slot.
+7. Only earlier reads are erased: a later read of the same names found nothing, and is recorded as such.
+8. Beside the records it keeps when each credential was last used, for reads, writes and refused requests alike. These
    entries name no person, and stay.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Any, Literal, NamedTuple, Protocol
 
+from mnemolog.domain.aggregates.memory import MemoryDeleted, MemoryErased
+from mnemolog.domain.aggregates.message import MessageErased, message_of
 from mnemolog.domain.aggregates.person import PersonErasing
 from mnemolog.domain.aggregates.session import SessionErased
 from mnemolog.domain.aggregates.space import SpaceErased
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.owner import OwnerErased
 from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.domain.values.ids import parse_id, slot_in, slot_of
+from mnemolog.domain.values.ids import parse_id, slot_in, slot_of, time_in
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.streams import kind_of, own_id
@@ -35,6 +40,8 @@ from mnemolog.domain.values.times import SECOND, from_text, to_text
 Action = Literal["read", "list", "count", "search", "audit"]
 HOUR = 3_600 * SECOND
 _ID_AT_END = 36
+_TURN = 600 * SECOND
+"""How long after a message was stored a program may still search with its text, in µs."""
 
 
 class UsageScope(NamedTuple):
@@ -85,7 +92,10 @@ class LastUse(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class UsageFilter:
-    """Which records; None means any. `stream` is a name or the id at its end; `since` ≤ `first` < `before`, in µs."""
+    """Which records; None means any. `stream` is a name or the id at its end; `since` ≤ `first` < `before`, in µs.
+
+    `queries_in`: only records that have queries, and whose scope is in this slot.
+    """
 
     tenant: str | None = None
     agent: str | None = None
@@ -94,6 +104,7 @@ class UsageFilter:
     actor: str | None = None
     since: int | None = None
     before: int | None = None
+    queries_in: int | None = None
 
     def fits(self, record: UsageRecord) -> bool:
         """Tell whether a record matches."""
@@ -106,11 +117,14 @@ class UsageFilter:
             and (self.stream is None or (scope.stream or "").split("/")[-1] == self.stream.split("/")[-1])
             and (self.since is None or record.first >= self.since)
             and (self.before is None or record.first < self.before)
+            and (self.queries_in is None or (bool(record.queries) and slot_in(record.key) == self.queries_in))
         )
 
     @property
     def slot(self) -> int | None:
         """The only slot that such records can have; None if there may be several."""
+        if self.queries_in is not None:
+            return self.queries_in
         if self.tenant is not None and self.agent is not None and self.invoker is not None:
             return slot_of(self.tenant, self.agent, self.invoker)
         return None if self.stream is None else _parse_final_slot(self.stream)
@@ -133,6 +147,13 @@ class Usage(Protocol):
 
     async def remove(self, *selections: UsageFilter) -> int:
         """Remove the records of all selections permanently (from a topic by null records); return how many."""
+        ...
+
+    async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
+        """Replace the records of all selections by what `change` leaves of them; return how many have changed.
+
+        What it takes out is removed as permanently as a record. An interruption loses no record.
+        """
         ...
 
     async def write_uses(self, uses: Sequence[LastUse]) -> None:
@@ -225,3 +246,27 @@ def find_erased_usage(record: FactRecord) -> UsageFilter | None:
             return UsageFilter(fact.tenant, stream=name, before=fact.time)
         case _:
             return None
+
+
+_ERASING_TEXTS = {MemoryDeleted.TYPE, MemoryErased.TYPE, MessageErased.TYPE}
+
+
+def find_erased_queries(record: FactRecord) -> UsageFilter | None:
+    """Return the usage records whose queries must be erased because of a fact; None for most facts.
+
+    Workers erase what is old, or finish what a caller has begun. They reach only the queries that are as old, or a
+    retention policy would wipe out an active person's queries every night.
+    """
+    if record.value is None or record.headers.get("ce_type") not in _ERASING_TEXTS:
+        return None
+    fact = decode_fact(record, linked=False)
+    before = fact.time
+    if fact.actor.startswith(WORKERS):
+        subjects = [gone.subject for gone in fact.payload.took] if isinstance(fact.payload, Erased) else [fact.subject]
+        before = min(before, max((time_in(message_of(subject)) for subject in subjects), default=0) + _TURN)
+    return UsageFilter(fact.tenant, before=before, queries_in=fact.slot)
+
+
+def drop_queries(record: UsageRecord) -> UsageRecord:
+    """Return a record without its queries."""
+    return replace(record, queries=())

@@ -51,8 +51,9 @@ async def find_remains(
         remains.append(describe("commands", COMMANDS, Counter(dict.fromkeys(found.values, commands)), "its commands"))
     if where.topic(INBOX) in topics:
         remains.append(await describe_older("inbox", INBOX))
-    if found.wide and not any(one.amount for one in remains):  # this reads the whole topic, so it comes last
-        counts = await KafkaUsage(where).count_uncompacted(UsageFilter(found.tenant, before=found.time))
+    erased = UsageFilter(found.tenant, before=found.time) if found.wide else found.queries
+    if erased and not any(one.amount for one in remains):  # this reads the whole topic, so it comes last
+        counts = await KafkaUsage(where).count_uncompacted(erased)
         remains.append(describe("usage", USAGE, counts, "removed records that are not compacted away"))
     for one in files:
         # Only the oldest removal that waits is known, and projectors may have been late with this one.

@@ -42,8 +42,11 @@ _MARK_SECONDS = 3_600.0
 class UsageFollower:
     """Checks the log for erasures every few seconds, with its own connection."""
 
-    def __init__(self, settings: Settings, usage: KafkaUsage, pause: float = _PAUSE) -> None:
-        """`usage` belongs to the caller, who closes it."""
+    def __init__(
+        self, settings: Settings, usage: KafkaUsage, pause: float = _PAUSE, store: Store | None = None
+    ) -> None:
+        """`usage` and `store` belong to the caller, who closes them."""
+        self._store = store
         self._cluster = cluster(settings).for_followers()
         self._places = FollowedOffsets(_locate_erasures_file(settings))
         self._usage = usage
@@ -52,7 +55,7 @@ class UsageFollower:
     async def run(self) -> None:
         """Run until cancelled. If something is unavailable, try again later."""
         log = KafkaLog(self._cluster)
-        erasing = UsageEraser(log, self._usage, self._places, self._cluster.partitions, clock=now)
+        erasing = UsageEraser(log, self._usage, self._places, self._cluster.partitions, clock=now, store=self._store)
         marked = time.monotonic()
         try:
             while True:
@@ -93,7 +96,7 @@ class RetainingRole:
         self._files = redis_files(settings)
         ports = RetentionPorts(self._propose, held.store, self._usage, held.partitions)
         self._retaining = build_retention_loop(settings, ports, now, watch.metrics, [redis(self._files)])
-        self._following = UsageFollower(settings, self._usage)
+        self._following = UsageFollower(settings, self._usage, store=held.store)
 
     async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         return await asyncio.gather(*map(self._held.commands.submit, envelopes))

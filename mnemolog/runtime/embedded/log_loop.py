@@ -118,7 +118,9 @@ class LogLoop:
         self._projector = Projector(self.log, self.store, applied=applied)
         self._usage = folder.usage()
         forget = (lambda _: None) if recorder is None else recorder.forget
-        self._usage_erasing = UsageEraser(self.log, self._usage, FollowedOffsets(folder.usage_places), forget=forget)
+        self._usage_erasing = UsageEraser(
+            self.log, self._usage, FollowedOffsets(folder.usage_places), forget=forget, store=self.store
+        )
         self._write_wait = write_wait
         self._encode = encode
         self._command_days = command_days

@@ -208,7 +208,7 @@ async def decide_all(folder: Folder, log: SqliteLog, store: SqliteStore, rules: 
     try:
         sequencing = SequencerLoop(log, lambda: SqliteSnapshot(connection, rules), rules)
         await sequencing.start()
-        erasing = UsageEraser(log, usage, FollowedOffsets(folder.usage_places), forget=lambda _: None)
+        erasing = UsageEraser(log, usage, FollowedOffsets(folder.usage_places), forget=lambda _: None, store=store)
         await erasing.step()
         announce_at = time.monotonic() + LONG
         while True:

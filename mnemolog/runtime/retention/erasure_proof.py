@@ -16,6 +16,7 @@ from mnemolog.domain.aggregates import message, session
 from mnemolog.domain.aggregates.person import THINGS, PersonErased
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.audit import StoredVectors
+from mnemolog.domain.ports.usage import find_erased_queries
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in
 from mnemolog.domain.values.schema import Json
@@ -93,6 +94,10 @@ class Inspector:
         remains, unseen = [await self._search_views(found.things)], list[str]()
         if memories := sorted(own_id(one) for one in found.things if kind_of(one) == "memory"):
             remains += await self._search_vectors(memories, unseen)
+        if found.queries is not None:
+            async with self.deployment.usage() as usage:
+                why = "usage records with earlier queries, which may repeat it; they follow the log within seconds"
+                remains.append(Remainder("queries", await usage.count(found.queries), why, None, [home]))
         return Inspection(scan, found, [*await self.deployment.find_remains(found, commands), *remains], unseen)
 
     async def _read(self, tenant: str, slots: Collection[int] | None, work: Callable[[Facts], Awaitable[_T]]) -> _T:
@@ -158,6 +163,7 @@ def _make_footprint(scan: Scan, partition: int) -> Footprint:
     last = decode_fact(scan.erasures[-1], linked=False)
     found = Footprint(tenant_of(scan.stream), {scan.slot}, things, from_text(scan.until), last.offset)
     found.values[partition] = scan.left()
+    found.queries = find_erased_queries(scan.erasures[-1])
     found.wide = kind_of(scan.stream) in {"person", "owner", "space"}
     if isinstance(closed := last.payload, PersonErased):
         if closed.ends != "erasure":

@@ -2,9 +2,9 @@
 
 1. `UsageEraser` follows the facts and deletes the usage records of what was erased. Facts may come twice, because
    deleting again changes nothing.
-2. A recorder in another process may write a deleted record again while its hour lasts. So it is deleted once more after
-   that hour. Until then, the stored offset stays before that fact, so that it is not forgotten after a restart.
-
+2. A recorder in another process may not have written a record yet, and may write its counts again while its hour lasts.
+   So it is deleted again after a few seconds, and once more after that hour. Until then, the stored offset stays before
+   that fact, so that it is not forgotten after a restart.
 3. Reads never wait for the usage log: writing has its own thread or task, and so has each question.
 """
 
@@ -13,23 +13,28 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from mnemolog.domain.ports.storage import Log
-from mnemolog.domain.ports.usage import HOUR, Usage, UsageFilter, find_erased_usage
+from mnemolog.domain.ports.storage import Log, Store
+from mnemolog.domain.ports.usage import HOUR, Usage, UsageFilter, drop_queries, find_erased_queries, find_erased_usage
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.times import SECOND
+from mnemolog.projections.people import StorePeople
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.read_counter import Recorder
 
 _BATCH = 1_000
+_SELECTIONS_AT_ONCE = 10_000
 _SLACK = 300 * SECOND
 """How much the clocks of gateways may differ, and how late their writes may be."""
+_REPEAT_AFTER = (8 * SECOND, 60 * SECOND)
+"""When the first repeats are due. Gateways write every five seconds, unless Kafka is away."""
 
 
 class _RepeatedRemoval(NamedTuple):
@@ -75,8 +80,10 @@ class UsageEraser:
         *,
         forget: Callable[[UsageFilter], None] | None = None,
         clock: Callable[[], int] = lambda: 0,
+        store: Store | None = None,
     ) -> None:
-        """`forget` tells the recorder what to drop, if the only one is in this process."""
+        """`forget` tells the recorder what to drop, if the only one is in this process. `store` has the legal holds."""
+        self._people = None if store is None else StorePeople(store, partitions)
         self._log = log
         self._usage = usage
         self._places = places
@@ -93,27 +100,49 @@ class UsageEraser:
         for partition in range(self._partitions):
             end = await self._log.end(partition)
             while at[partition] < end:
-                records = await self._log.facts(partition, at[partition], _BATCH)
-                await self.take(records, partition)
-                at[partition] = records[-1].offset + 1 if records else end  # only Kafka's markers were left
+                reached, gone = at[partition], list[tuple[int, UsageFilter]]()
+                while reached < end and len(gone) < _SELECTIONS_AT_ONCE:
+                    records = await self._log.facts(partition, reached, _BATCH)
+                    gone += _find_selections(records)
+                    reached = records[-1].offset + 1 if records else end  # only Kafka's markers were left
+                await self._erase_first_time(gone, partition)
+                at[partition] = reached
         now = self._clock()
-        await self._usage.remove(*(one.wanted for one in self._again if one.due <= now))
+        await self._erase(_merge(one.wanted for one in self._again if one.due <= now))
         self._again = [one for one in self._again if one.due > now]
         self.keep()
 
     async def take(self, records: Iterable[FactRecord], partition: int = 0) -> None:
-        """Delete the usage records that belong to the data that these facts erase."""
-        gone = [(record.offset, wanted) for record in records if (wanted := find_erased_usage(record))]
+        """Delete the usage records and the queries that belong to the data that these facts erase."""
+        await self._erase_first_time(_find_selections(records), partition)
+
+    async def _erase_first_time(self, gone: Sequence[tuple[int, UsageFilter]], partition: int) -> None:
         if not gone:
             return
-        if self._forget is not None:
-            for _, wanted in gone:
-                self._forget(wanted)
-        await self._usage.remove(*(wanted for _, wanted in gone))  # together, since on Kafka that reads the topic
+        selections = _merge(wanted for _, wanted in gone)
+        await self._erase(selections)
         if self._forget is None:
-            self._again += [
-                _RepeatedRemoval((one.before or 0) + HOUR + _SLACK, partition, offset, one) for offset, one in gone
-            ]
+            now = self._clock()
+            for wanted in selections:
+                last = (wanted.before or 0) + HOUR + _SLACK
+                dues = [*(now + delay for delay in _REPEAT_AFTER if now + delay < last), last]
+                self._again += [_RepeatedRemoval(due, partition, gone[0][0], wanted) for due in dues]
+
+    async def _erase(self, selections: Sequence[UsageFilter]) -> None:
+        """Erase for all selections together, since on Kafka that reads the topic."""
+        of_records = [wanted for wanted in selections if wanted.queries_in is None]
+        of_queries = [wanted for wanted in selections if wanted.queries_in is not None]
+        # A held person may share a slot with the owner of what was erased.
+        notes = await self._people.notes() if self._people and of_queries else ()
+        held = {(note.tenant, note.user) for note in notes if note.what == "hold"}
+        if self._forget is not None:
+            for wanted in selections:
+                self._forget(wanted)
+        await self._usage.remove(*of_records)
+        await self._usage.redact(
+            lambda record: record if (record.tenant, record.scope.invoker) in held else drop_queries(record),
+            *of_queries,
+        )
 
     def advance_to(self, offset: int) -> None:
         """Report that the facts of the only partition have been passed to `take` up to an offset."""
@@ -137,6 +166,21 @@ class UsageEraser:
         return self._at
 
 
+def _find_selections(records: Iterable[FactRecord]) -> list[tuple[int, UsageFilter]]:
+    """Return what these facts erase in the usage log, each with its fact's offset."""
+    return [
+        (record.offset, wanted)
+        for record in records
+        if (wanted := find_erased_usage(record) or find_erased_queries(record))
+    ]
+
+
+def _merge(selections: Iterable[UsageFilter]) -> list[UsageFilter]:
+    """Of selections that differ only in their time, keep the one that reaches furthest."""
+    ordered = sorted(selections, key=lambda wanted: wanted.before or 0)
+    return list({replace(wanted, before=None): wanted for wanted in ordered}.values())
+
+
 _log = logging.getLogger(__name__)
 _PAUSE = 5.0
 _WRITTEN_AT_ONCE = 500
@@ -150,7 +194,7 @@ def recorder(settings: Settings, clock: Callable[[], int], entropy: Callable[[in
     """Return a recorder of reads, or None if the usage log is off."""
     if settings.usage == "off":
         return None
-    return Recorder(clock, entropy, queries=settings.usage == "queries")
+    return Recorder(clock, entropy, queries=settings.usage == "queries", told_of_erasures=settings.runtime != "kafka")
 
 
 class UsageFlusher:

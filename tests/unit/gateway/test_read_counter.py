@@ -255,3 +255,17 @@ def test_what_answers_with_contents_is_counted_whatever_its_method() -> None:
         ],
         key=str,
     )
+
+
+def test_a_gateway_that_is_not_told_of_erasures_writes_no_query_twice() -> None:
+    """Otherwise the next search would bring back the queries that were erased through another gateway."""
+    recorder, written = a_recorder(queries=True, told_of_erasures=False), []
+    for query in ("my fever", "is she gone?"):
+        recorder.record_read("acme", "a", "search", ANN, 1, query)
+        written += recorder.take()
+        recorder.mark_written()
+    assert [(record.scope, record.calls, record.queries) for record in written] == [
+        (ANN, 1, ("my fever",)),
+        (ANN, 1, ("is she gone?",)),
+    ]
+    assert written[0].key != written[1].key

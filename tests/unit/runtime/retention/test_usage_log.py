@@ -190,8 +190,13 @@ def test_what_another_gateway_writes_again_is_removed_again(tmp_path: Path) -> N
         erasing = followed.erasing()
         await erasing.step()
         assert await followed.count(before=erased) == 0
+        for seconds in (10, 60):
+            await followed.usage.write([rolling])  # a gateway that had not written it yet
+            followed.now = erased + seconds * 1_000_000
+            await erasing.step()
+            assert await followed.count(before=erased) == 0
         await followed.usage.write([rolling])  # a gateway that has not heard of it
-        followed.now += HOUR
+        followed.now = erased + HOUR
         await erasing.step()
         assert await followed.count(before=erased) == 1
         followed.now += HOUR
