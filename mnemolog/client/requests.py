@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime
 from http import HTTPStatus
@@ -175,7 +176,9 @@ def _encode_json(said: object) -> bytes:
 def _to_text(value: object) -> str:
     """Return a time or a UUID as JSON has it."""
     if isinstance(value, datetime):
-        return (value if value.tzinfo else value.astimezone(UTC)).isoformat()  # without a zone it is this machine's
+        with suppress(OverflowError, ValueError, OSError):  # at the calendar's ends, it is sent as it is
+            value = value if value.tzinfo else value.astimezone(UTC)  # without a zone it is this machine's
+        return value.isoformat()
     if isinstance(value, date | uuid.UUID):
         return str(value)
     message = f"a value of type {type(value).__name__} is no JSON"

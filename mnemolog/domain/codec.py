@@ -22,7 +22,7 @@ from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import SEALED, Fact
 from mnemolog.domain.values.outcomes import Accepted, Landed, Outcome, Reason, Rejected
 from mnemolog.domain.values.records import UNREADABLE_HEADER, CommandRecord, FactRecord, OutcomeRecord, Position
-from mnemolog.domain.values.schema import ID_LIMIT, NAME_LIMIT, TENANT_LIMIT, Command, Part, dump_given
+from mnemolog.domain.values.schema import FROM_LOG, ID_LIMIT, NAME_LIMIT, TENANT_LIMIT, Command, Part, dump_given
 from mnemolog.domain.values.streams import fact_key
 from mnemolog.domain.values.times import from_text, to_text
 
@@ -33,7 +33,10 @@ _CLOUD_EVENT = {"ce_specversion": "1.0", "ce_source": "mnemolog", "content-type"
 
 
 class Envelope(NamedTuple):
-    """A command with its metadata. `trace` is a W3C traceparent or empty; `proof` is None if it is not signed."""
+    """A command with its metadata. `trace` is a W3C traceparent or empty; `proof` is None if it is not signed.
+
+    `clock` is what the machine's clock showed (µs) when the log took the command, if the log's time was ahead of it.
+    """
 
     id: str
     tenant: str
@@ -43,6 +46,7 @@ class Envelope(NamedTuple):
     command: Command
     trace: str = ""
     proof: Proof | None = None
+    clock: int | None = None
 
 
 def trace_of(text: str) -> str:
@@ -100,7 +104,7 @@ def decode_command(record: CommandRecord) -> Envelope:
             raise Malformed(message)
         value = canonical_json.loads(record.value or b"")
         secret = bytes.fromhex(value["secret"])
-        command = kind.model_validate({"target": value["target"], "parts": value["parts"]})
+        command = kind.model_validate({"target": value["target"], "parts": value["parts"]}, context=FROM_LOG)
     except KeyError as error:
         message = f"the record lacks {error}"
         raise Malformed(message) from None
@@ -121,7 +125,7 @@ def decode_command(record: CommandRecord) -> Envelope:
         message = f"an id has at most {ID_LIMIT} characters, a tenant {TENANT_LIMIT}, an actor {NAME_LIMIT}"
         raise Malformed(message)
     trace, proof = trace_of(record.headers.get("traceparent", "")), proof_of(record.headers, record.value)
-    return Envelope(identifier, tenant, actor, slot, secret, command, trace, proof)
+    return Envelope(identifier, tenant, actor, slot, secret, command, trace, proof, record.clock)
 
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,63}")

@@ -137,7 +137,7 @@ def decide(
     if why := find_signature_flaw(said, envelope.proof, at, rules):
         return Rejected(Reason.UNSIGNED, why)
     case = DecisionContext(
-        envelope.id, envelope.tenant, envelope.actor, slot, envelope.secret, envelope.command, at, rules
+        envelope.id, envelope.tenant, envelope.actor, slot, envelope.secret, envelope.command, at, rules, envelope.clock
     )
     acceptance = seen.acceptance(slot, envelope.id)
     if acceptance is not None and in_window(seen, slot, acceptance, rules):

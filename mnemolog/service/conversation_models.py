@@ -9,7 +9,7 @@ from pydantic import BeforeValidator, Field
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
 from mnemolog.domain.ports.queries import ConversationSpan, MessageRow
 from mnemolog.domain.values.rules import BATCH_LIMIT
-from mnemolog.domain.values.schema import Instant, Json
+from mnemolog.domain.values.schema import Json, StoredInstant
 from mnemolog.domain.values.times import to_text
 from mnemolog.service.models import (
     DEFAULT_AGENT,
@@ -52,7 +52,7 @@ class NewMessage(RequestModel):
     role: Annotated[Role, BeforeValidator(_check_role)]
     text: Text
     metadata: Json | None = None
-    created: Instant | None = None
+    created: StoredInstant | None = None
     name: Identifier | None = None
     title: Identifier | None = None
     given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] | None = None

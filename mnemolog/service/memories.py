@@ -23,6 +23,7 @@ from mnemolog.domain.values.outcomes import Accepted, Reason
 from mnemolog.domain.values.schema import Json
 from mnemolog.service.context import Context
 from mnemolog.service.errors import Failure, ServiceError, invalid_argument, not_found_error, rejection_error
+from mnemolog.service.expired_keys import retire_former_holders
 from mnemolog.service.memory_models import (
     BatchProblem,
     BatchResult,
@@ -66,8 +67,7 @@ class Memories(UseCases):
         problems: list[BatchProblem] = []
         for index, result in enumerate(await self.ports.bus.send_many(ctx, commands)):
             if isinstance(result, Accepted):
-                row = await read_added_memory(self.ports, ctx.tenant, commands[index], result)
-                items.append(Entry.from_row(self._require_visible(ctx, row)))
+                items.append(Entry.from_row(await self._finish_adding(ctx, commands[index], result)))
             else:
                 items.append(None)
                 problems.append({"index": index, **rejection_error(result).to_problem()})
@@ -92,7 +92,9 @@ class Memories(UseCases):
     @use_case()
     async def restore(self, ctx: Context, request: ExpectedEntry) -> Entry:
         """Bring a retired memory back, unless another one has its key now."""
-        return Entry.from_row(await self._change(ctx, RestoreMemory(target=_make_target(request))))
+        row = await self._change(ctx, RestoreMemory(target=_make_target(request)))
+        await retire_former_holders(self.ports, ctx, row)
+        return Entry.from_row(row)
 
     @use_case(erases=True)
     async def delete(self, ctx: Context, request: ExpectedEntry) -> None:
@@ -151,7 +153,7 @@ class Memories(UseCases):
         ctx.principal.resolve_user(command.target.invoker)
         outcome = await self.ports.bus.send(ctx, command, _NOUN)
         ctx.replaced = outcome.facts[0].version > 0
-        return self._require_visible(ctx, await read_added_memory(self.ports, ctx.tenant, command, outcome))
+        return await self._finish_adding(ctx, command, outcome)
 
     @use_case()
     async def get_row(self, ctx: Context, identifier: str) -> MemoryRow:
@@ -188,6 +190,14 @@ class Memories(UseCases):
             raise ServiceError(Failure.AWAY, detail) from None
         self.ports.record_usage(ctx, "search", len(found), agent=agent, invoker=user, query=query)
         return found
+
+    async def _finish_adding(
+        self, ctx: Context, command: memory.AddMemory | memory.PutMemory, outcome: Accepted
+    ) -> MemoryRow:
+        row = await read_added_memory(self.ports, ctx.tenant, command, outcome)
+        if not outcome.facts[0].version:
+            await retire_former_holders(self.ports, ctx, row)
+        return self._require_visible(ctx, row)
 
     async def _change(self, ctx: Context, command: memory.UpdateMemory | RetireMemory | RestoreMemory) -> MemoryRow:
         await require_owner(self.ports, ctx, _NOUN, command.target.memory)

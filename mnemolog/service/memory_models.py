@@ -11,7 +11,7 @@ from mnemolog.domain.aggregates.memory import Why
 from mnemolog.domain.ports.queries import MemoryRow, get_version
 from mnemolog.domain.ports.search import Mode
 from mnemolog.domain.values.rules import BATCH_LIMIT
-from mnemolog.domain.values.schema import Expiry, Instant, Json
+from mnemolog.domain.values.schema import Expiry, Json, StoredInstant
 from mnemolog.domain.values.times import to_text
 from mnemolog.service.errors import ProblemDetails
 from mnemolog.service.models import (
@@ -42,7 +42,7 @@ class NewEntry(RequestModel):
     expected: Expected = None
     text: Text
     metadata: Json | None = None
-    created: Instant | None = None
+    created: StoredInstant | None = None
     expires: Expiry | None = Field(default=None, description="when the memory retires by itself")
     conversation: Identifier | None = Field(default=None, description="in which it is written; its undo covers it")
     pinned: bool = Field(default=False, description="part of every context; under a key, left out keeps the pin")

@@ -14,7 +14,7 @@ from mnemolog.domain.codec import canonical_part
 from mnemolog.domain.values.ids import proposal_id
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import BATCH_LIMIT, COMMAND_LIMIT
-from mnemolog.domain.values.times import to_text
+from mnemolog.domain.values.times import clamp_time, to_text
 from mnemolog.service.context import Context
 from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.undo_models import UndoPlan, UndoRequest
@@ -66,7 +66,7 @@ class Undos(UseCases):
         if newest is None and request.of is not None:
             raise ServiceError(Reason.NOT_FOUND, "there is no undo with this id, or all that it changed is erased")
         until = min(newest or max(self.ports.clock(), period.start), period.stop - 1)
-        request = selection.request.model_copy(update={"until": to_text(until)})
+        request = selection.request.model_copy(update={"until": to_text(clamp_time(until))})
         planner = Planner(self.ports, ctx, await self._make_id(ctx.tenant, request))
         await planner.plan(selection)
         return request, planner

@@ -22,7 +22,7 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import Json, nonempty
 from mnemolog.domain.values.streams import own_id
-from mnemolog.domain.values.times import from_text
+from mnemolog.domain.values.times import clamp_time, from_text
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import list_as_hidden
@@ -159,8 +159,11 @@ def places(key: str, what: str, tenant: str, agent: str, invoker: str, time: int
 
 
 def map_original_time(field: str, created: str | None) -> dict[str, int]:
-    """Return `field` with the original time of creation (µs) of an imported entry; empty for any other entry."""
-    return {} if created is None else {field: from_text(created)}
+    """Return `field` with the original time of creation (µs) of an imported entry; empty for any other entry.
+
+    Earlier releases accepted times that do not exist in UTC; the nearest one that does is shown.
+    """
+    return {} if created is None else {field: clamp_time(from_text(created))}
 
 
 def dump_metadata(metadata: Json | None) -> str | None:

@@ -6,7 +6,8 @@
 3. Erasure is physical: the rows of erased facts and of their commands are overwritten (`secure_delete`). Copies in the
    write-ahead log go soon (`cut_off`), those in unused parts of pages when the file is rewritten (`rewrite`).
 4. Times always rise, even if the clock is set back, because lists are ordered by time. Only a log that is a day or more
-   ahead returns to the clock; the times within a stream rise even then.
+   ahead returns to the clock; the times within a stream rise even then. A command that is dated ahead of the clock
+   carries the clock's time in a header, because readers let memories expire by the clock.
 """
 
 from __future__ import annotations
@@ -19,7 +20,15 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from mnemolog.domain.values.errors import Corrupt, Fenced, Unavailable
-from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord, OutcomeRecord, Transaction, page_of
+from mnemolog.domain.values.records import (
+    CLOCK_HEADER,
+    CONTROL_KEY,
+    CommandRecord,
+    FactRecord,
+    OutcomeRecord,
+    Transaction,
+    page_of,
+)
 from mnemolog.domain.values.times import DAY
 from mnemolog.workers.log import sqlite_scrub
 from mnemolog.workers.log.sqlite_checkpoint import can_checkpoint_concurrently, cut_off, fold
@@ -51,6 +60,8 @@ _LOOK_EVERY = 500
 """Rows between two checks of its length."""
 _UNNOTICED = 0.1
 """Seconds that writes may be blocked at any time of the day."""
+_UNNOTED_LEAD_MICROS = 100_000
+"""How far the log's time may be ahead of the clock only because many commands came within one tick."""
 _PRIMARY = 0xFF
 _WAIT = 30_000
 _SCRUB_WAIT = 100
@@ -126,28 +137,19 @@ class SqliteLog:
         """Append commands and return their offsets, in order."""
         del partition
         self._mark_format()
-        times = []
         with all_or_nothing(self._quick) as database:
             (last,) = database.execute('SELECT time FROM commands ORDER BY "offset" DESC LIMIT 1').fetchone() or (0,)
-            for _ in commands:
-                at = self._clock()
-                last = at if last - at >= DAY else max(at, last + 1)
-                times.append(last)
+            first = next_offset(database, "commands")
+            records = []
+            for offset, command in enumerate(commands, first):
+                records.append(_date_command(command, offset, self._clock(), last))
+                last = records[-1].time
             database.executemany(
                 "INSERT INTO commands (id, key, headers, value, time) VALUES (?, ?, ?, ?, ?)",
-                [
-                    (name := c.headers.get("ce_id", ""), c.key, pack_headers(c.headers, name), c.value, time)
-                    for c, time in zip(commands, times, strict=True)
-                ],
+                map(_make_command_row, records),
             )
-            end = next_offset(database, "commands")
-        offsets = list(range(end - len(commands), end))
-        # Usually they are read next, to be decided: keep them, which saves a query.
-        self._head = [
-            CommandRecord(c.key, c.headers, c.value, at, time)
-            for c, at, time in zip(commands, offsets, times, strict=True)
-        ]
-        return offsets
+        self._head = records  # they are usually read next, to be decided, and keeping them saves a query
+        return [record.offset for record in records]
 
     async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
         """Return at most `limit` commands from offset `start` on. An offset is the row number less one."""
@@ -341,6 +343,18 @@ class all_or_nothing:  # noqa: N801 -- reads as a statement
         finally:
             if self._database.in_transaction:
                 self._database.execute("ROLLBACK")
+
+
+def _date_command(command: CommandRecord, offset: int, clock: int, last: int) -> CommandRecord:
+    """Give a command its place, and a time after `last`. If the clock is noticeably behind that time, note it."""
+    at = clock if last - clock >= DAY else max(clock, last + 1)
+    headers = {**command.headers, CLOCK_HEADER: str(clock)} if at - clock > _UNNOTED_LEAD_MICROS else command.headers
+    return CommandRecord(command.key, headers, command.value, offset, at)
+
+
+def _make_command_row(record: CommandRecord) -> tuple[object, ...]:
+    identifier = record.headers.get("ce_id", "")
+    return identifier, record.key, pack_headers(record.headers, identifier), record.value, record.time
 
 
 def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> None:

@@ -16,7 +16,7 @@ from mnemolog.domain.aggregates.memory import Learned, MemoryAdded, MemoryRetire
 from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, MemoryState, StateReader
 from mnemolog.domain.values.outcomes import Reason, Rejected
-from mnemolog.domain.values.schema import Command, Id, Instant, Name, Part, nonempty
+from mnemolog.domain.values.schema import Command, Id, Name, Part, StoredInstant, nonempty
 from mnemolog.domain.values.streams import own_id, stream
 from mnemolog.domain.values.times import from_text
 
@@ -47,7 +47,7 @@ class Sentence(Part):
 
     content: Annotated[str, Field(min_length=1)]
     cites: Annotated[list[Id], Field(min_length=1, max_length=PIECE_LIMIT)]
-    created: Instant | None = None
+    created: StoredInstant | None = None
     replaces: message.Given | None = None
     repeats: Id | None = None
 
@@ -79,7 +79,7 @@ def learn(seen: StateReader, case: DecisionContext, command: Learn) -> Decision:
     owner = memory.owner_mark(seen, case.tenant, piece.agent, piece.invoker)
     for replaced in filter(None, (sentence.replaces for sentence in command.parts)):
         name = stream(case.tenant, "memory", replaced.id)
-        old = memory.current(seen, name, case.at)
+        old = memory.current(seen, name, case.now)
         if old is None or old.owner != owner or not old.lineage or old.edited or old.kept:
             return Rejected(Reason.VERSION_MISMATCH, "only a current memory, as it was learned, can be replaced")
         if refusal := memory.lost_update(seen, name, replaced.version):

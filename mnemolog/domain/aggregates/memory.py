@@ -30,11 +30,11 @@ from mnemolog.domain.values.schema import (
     Command,
     Expiry,
     Id,
-    Instant,
     Json,
     Name,
     Part,
     Payload,
+    StoredInstant,
     Target,
     dump_given,
     nonempty,
@@ -83,7 +83,7 @@ class NewMemory(Part):
 
     content: Annotated[str, Field(min_length=1)]
     metadata: Json | None = None
-    created: Instant | None = None
+    created: StoredInstant | None = None
     expires: Expiry | None = None
     conversation: Name | None = None
     pinned: bool = False
@@ -333,7 +333,7 @@ def add(seen: StateReader, case: DecisionContext, command: AddMemory) -> Decisio
 def put(seen: StateReader, case: DecisionContext, command: PutMemory) -> Decision:
     """Replace text, metadata and expiry of the memory with this key, or add a new one."""
     target, (new,) = command.target, command.parts
-    name = find_by_key(seen, key_mark(seen, case.tenant, target.agent, target.invoker, target.key), case.at)
+    name = find_by_key(seen, key_mark(seen, case.tenant, target.agent, target.invoker, target.key), case.now)
     if refusal := lost_update(seen, name, target.expected):
         return refusal
     if name is not None and (state := live(seen, name)):
@@ -371,7 +371,7 @@ def lost_update(seen: StateReader, name: str | None, expected: int | None) -> Re
 def update(seen: StateReader, case: DecisionContext, command: UpdateMemory) -> Decision:
     """Replace the given fields. The last writer wins, unless the command names an expected version."""
     name = stream(case.tenant, "memory", command.target.memory)
-    if current(seen, name, case.at) is None:
+    if current(seen, name, case.now) is None:
         return reject_missing()
     if refusal := lost_update(seen, name, command.target.expected):
         return refusal

@@ -34,7 +34,18 @@ from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import BATCH_LIMIT
-from mnemolog.domain.values.schema import Command, Id, Instant, Json, Name, Part, Payload, Target, dump_given, nonempty
+from mnemolog.domain.values.schema import (
+    Command,
+    Id,
+    Json,
+    Name,
+    Part,
+    Payload,
+    StoredInstant,
+    Target,
+    dump_given,
+    nonempty,
+)
 from mnemolog.domain.values.streams import stream, tenant_of
 
 MessageRole = Literal["USER", "ASSISTANT", "SYSTEM", "TOOL"]
@@ -78,7 +89,7 @@ class NewMessage(Part):
     role: MessageRole
     content: Annotated[str, Field(min_length=1)]
     metadata: Json | None = None
-    created: Instant | None = None
+    created: StoredInstant | None = None
     name: Name | None = None
     title: Name | None = None
     given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] | None = None

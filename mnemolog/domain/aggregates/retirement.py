@@ -54,7 +54,7 @@ class RetireExpired(Command):
 def retire(seen: StateReader, case: DecisionContext, command: RetireMemory) -> Decision:
     """Retire a current memory. What it had replaced stays replaced."""
     name = stream(case.tenant, "memory", command.target.memory)
-    if memory.current(seen, name, case.at) is None:
+    if memory.current(seen, name, case.now) is None:
         return memory.reject_missing()
     draft = Draft(name, own_id(name), MemoryRetired(why="removed"))
     return memory.lost_update(seen, name, command.target.expected) or [draft]
@@ -66,7 +66,7 @@ def retire_expired(seen: StateReader, case: DecisionContext, command: RetireExpi
     state = memory.live(seen, name)
     if state is None or state.retired:
         return memory.reject_missing()
-    if state.is_current(min(command.target.cutoff, case.at)):
+    if state.is_current(min(command.target.cutoff, case.now)):
         return Rejected(Reason.NOT_DUE, "this memory has not expired by the cutoff")
     return [Draft(name, own_id(name), MemoryRetired(why="expired"))]
 
@@ -75,14 +75,14 @@ def restore(seen: StateReader, case: DecisionContext, command: RestoreMemory) ->
     """Restore a memory. An expiry that has passed is dropped; a successor stays current beside it."""
     name = stream(case.tenant, "memory", command.target.memory)
     state = memory.live(seen, name)
-    if state is None or state.is_current(case.at):
+    if state is None or state.is_current(case.now):
         return Rejected(Reason.NOT_FOUND, "there is no retired memory with this id")
     if refusal := memory.lost_update(seen, name, command.target.expected):
         return refusal
-    if holder := memory.find_by_key(seen, state.key, case.at):
+    if holder := memory.find_by_key(seen, state.key, case.now):
         return key_taken(holder)
     kept = lineage.has_successor(lineage.read_members(seen, state.lineage), name)
-    restored = MemoryRestored(**nonempty(kept=kept, expires=state.expires > case.at and to_text(state.expires)))
+    restored = MemoryRestored(**nonempty(kept=kept, expires=state.expires > case.now and to_text(state.expires)))
     settled = lineage.settle_lineages(seen, {name: memory.apply_change(state, restored)})
     return [Draft(name, own_id(name), restored), *settled]
 

@@ -318,6 +318,12 @@ class DecisionContext(NamedTuple):
     command: Command
     at: int
     rules: Rules
+    clock: int | None = None
+
+    @property
+    def now(self) -> int:
+        """The time by which memories expire. Readers go by the clock, and after it was set back `at` is ahead of it."""
+        return self.at if self.clock is None else min(self.at, self.clock)
 
     def new_id(self, n: int) -> str:
         """Return the n-th id that this command makes."""

@@ -143,10 +143,10 @@ def _find_group(seen: StateReader, case: DecisionContext, owner: bytes, step: Se
 def _find_rival(seen: StateReader, case: DecisionContext, changed: dict[str, MemoryState], name: str) -> str | None:
     """Return another memory that would be current under the same key."""
     key = changed[name].key
-    if not key or not changed[name].is_current(case.at):
+    if not key or not changed[name].is_current(case.now):
         return None
-    holder = memory.find_by_key(seen, key, case.at)
+    holder = memory.find_by_key(seen, key, case.now)
     if holder is not None and holder not in changed:
         return holder
-    rivals = (other for other, state in changed.items() if state.key == key and state.is_current(case.at))
+    rivals = (other for other, state in changed.items() if state.key == key and state.is_current(case.now))
     return next((other for other in rivals if other != name), None)

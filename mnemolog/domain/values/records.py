@@ -12,6 +12,8 @@ from typing import NamedTuple, Protocol, Self, TypeVar
 CONTROL_KEY = "position"
 UNREADABLE_HEADER = "\udcff"
 """Stands for the name of a header that is not UTF-8. No valid name decodes to it."""
+CLOCK_HEADER = "clock"
+_CLOCK_DIGITS = 17
 _SLOT_DIGITS = 4
 READ_BYTES = 16 << 20
 """The most bytes that one read of a log returns, whatever its limit: several times the size of a command."""
@@ -54,6 +56,12 @@ class CommandRecord:
     value: bytes | None
     offset: int = 0
     time: int = 0
+
+    @property
+    def clock(self) -> int | None:
+        """What the machine's clock showed (µs), if the log has noted that it was behind `time`."""
+        text = self.headers.get(CLOCK_HEADER, "")
+        return int(text) if text.isdecimal() and len(text) <= _CLOCK_DIGITS else None
 
 
 def identify_commands(records: Sequence[CommandRecord]) -> list[tuple[int, str]]:

@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from typing import Annotated, Any, ClassVar, Literal
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationInfo
 
-from mnemolog.domain.values.times import from_text
+from mnemolog.domain.values.times import FIRST_TIME, LAST_TIME, from_text
 
 NAME_LIMIT = 4_096
 ID_LIMIT = 128
@@ -46,6 +46,20 @@ def _check_instant(text: str) -> str:
 
 Instant = Annotated[str, Field(max_length=40), AfterValidator(_check_instant)]
 """An ISO-8601 time, stored as it was given; without a time zone it is UTC."""
+
+FROM_LOG = "from the log"
+"""The context in which a stored command is validated. It is accepted as the release that stored it did."""
+
+
+def _check_writable(text: str, info: ValidationInfo) -> str:
+    if info.context != FROM_LOG and not FIRST_TIME <= from_text(text) <= LAST_TIME:
+        message = "must be between the years 1 and 9999 in UTC; leave it out if it is not known"
+        raise ValueError(message)
+    return text
+
+
+StoredInstant = Annotated[Instant, AfterValidator(_check_writable)]
+"""A time that is stored and shown again, for which it must exist in UTC."""
 
 
 def _check_expiry(text: str) -> str:

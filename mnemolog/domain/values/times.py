@@ -12,6 +12,13 @@ SECOND = 1_000_000
 DAY = 86_400 * SECOND
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _BEGINNING = _EPOCH.replace(tzinfo=None)
+FIRST_TIME = (datetime.min.replace(tzinfo=UTC) - _EPOCH) // timedelta(microseconds=1)
+LAST_TIME = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // timedelta(microseconds=1)
+
+
+def clamp_time(at: int) -> int:
+    """Return the nearest time that `to_text` can write: one in the years 1 to 9999 of UTC."""
+    return min(max(at, FIRST_TIME), LAST_TIME)
 
 
 def to_text(at: int) -> str:

@@ -72,7 +72,8 @@ def check_clock_against_log(now: int, last: int) -> str:
     if last - now >= FAR:
         return (
             f"the log has gone ahead: its last entry is of {to_text(last)}, and the clock says {to_text(now)}. New"
-            " entries are dated by the clock; if that is wrong, stop the server and set it"
+            " entries are dated by the clock, but never before the newest one of the same person; if the clock is"
+            " wrong, stop the server and set it"
         )
     if last and now - last >= LONG:
         return (

@@ -1,0 +1,24 @@
+"""Retire an expired memory as soon as another one takes its key.
+
+The retention worker would do it a little later. If the clock were set back before that, both would be current.
+"""
+
+from __future__ import annotations
+
+from mnemolog.domain.aggregates.retirement import ExpiryTarget, RetireExpired
+from mnemolog.domain.ports.queries import Filter, MemoryRow
+from mnemolog.service.context import Context
+from mnemolog.service.ports import Ports
+
+
+async def retire_former_holders(ports: Ports, ctx: Context, holder: MemoryRow) -> None:
+    """Retire the memories that had the key of `holder` until they expired."""
+    if "key" not in holder:
+        return
+    wanted = Filter(holder["agent"], holder["invoker"], key=holder["key"], retired=True)
+    commands = [
+        RetireExpired(target=ExpiryTarget(memory=row["id"], cutoff=ports.clock()))
+        for row in await ports.queries.memories(ctx.tenant, wanted, 0, None)
+        if not row.get("retired") and row["id"] != holder["id"]
+    ]
+    await ports.bus.send_steps(ctx, commands)
