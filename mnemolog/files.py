@@ -24,8 +24,10 @@ class FileLock:
     The holder may leave a note in the file. It starts at the second byte, as Windows lets nobody read the locked first.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, create: bool = True) -> None:
+        """Without `create`, the file must exist, and is not written to."""
         self.path = path
+        self._flags = os.O_RDWR | os.O_CREAT if create else os.O_RDONLY
         self._descriptor: int | None = None
 
     def acquire(self, timeout: float = 0) -> bool:
@@ -33,7 +35,7 @@ class FileLock:
         if self._descriptor is not None:
             return False
         deadline = time.monotonic() + timeout
-        self._descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
+        self._descriptor = os.open(self.path, self._flags, 0o600)
         _open_locks.add(self)
         locked = False
         try:
@@ -52,10 +54,12 @@ class FileLock:
             self._close()
 
     def is_locked(self) -> bool:
-        """Return whether anybody has the lock. Raises OSError."""
-        probe = FileLock(self.path)
+        """Return whether anybody has the lock, also on a read-only disk. Raises OSError."""
+        probe = FileLock(self.path, create=os.access(self.path, os.W_OK))  # NFS locks only what is open for writing
         try:
-            return self.path.exists() and not probe.acquire()
+            return not probe.acquire()
+        except (FileNotFoundError, NotADirectoryError):
+            return False
         finally:
             probe.release()
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import sqlite3
 import sys
 from collections.abc import Sequence
 from importlib import import_module
@@ -117,11 +118,22 @@ def _run_command(given: Sequence[str]) -> int:
     except MnemologError as error:
         sys.stderr.write(f"mnemolog: {error}\n")
         return 1
+    except sqlite3.DatabaseError as error:  # any read may be the first to meet a damaged page
+        sys.stderr.write(f"mnemolog: {_explain_database_error(error)}\n")
+        return 1
     except BrokenPipeError:
         sys.stderr.close()  # the reader of the pipe has ended, so there is nobody to tell
         return 0
     except KeyboardInterrupt:
         return _INTERRUPTED
+
+
+def _explain_database_error(error: sqlite3.DatabaseError) -> str:
+    from mnemolog.workers.log.sqlite_packing import REMEDY
+
+    if isinstance(error, sqlite3.OperationalError):
+        return f"the data folder cannot be read or written ({error}); check its owner and free space"
+    return f"the data folder's mnemolog.db is damaged ({error}); {REMEDY}"
 
 
 def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:

@@ -1,7 +1,7 @@
 """`mnemolog projections status|rebuild|drop-old`: show how far the state views are, or rebuild them from the log.
 
 On Redis, a rebuild fills a new version beside the live one, then replaces it without a pause. Partitions are filled in
-parallel processes. In a data folder, the views are filled again in place, which needs the server to be stopped.
+parallel processes. In a data folder, the new views replace the old in one transaction, with the server stopped.
 """
 
 from __future__ import annotations
@@ -64,7 +64,9 @@ def add_projections(parser: argparse.ArgumentParser) -> None:
     group = add_verbs(parser)
     status = add_subcommand(group, "status", "print how far the views of each partition have come")
     rebuild = add_subcommand(group, "rebuild", "build the views again from the log; on Redis without a pause")
-    rebuild.add_argument("--accept", action="store_true", help="use the new views even if they differ")
+    rebuild.add_argument(
+        "--accept", action="store_true", help="use the new views even if they differ, or the log has gaps"
+    )
     rebuild.add_argument(
         "--jobs", type=int, metavar="N", help="number of parallel processes (default: one for each core)"
     )

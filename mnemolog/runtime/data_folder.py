@@ -13,7 +13,7 @@ import secrets
 import sqlite3
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from types import TracebackType
@@ -24,12 +24,15 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.files import FileLock, identify_file
 from mnemolog.runtime.process.clock import EARLIEST, check_clock_against_log, now
 from mnemolog.runtime.process.file_system import detect_host_share_type, detect_network_type
+from mnemolog.runtime.process.full_disk import has_room
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.workers.log.sqlite import SqliteLog, connect, corruption_error
+from mnemolog.workers.log.sqlite import SqliteLog, connect, connect_frozen, corruption_error
 from mnemolog.workers.usage.sqlite import SqliteUsage
 
 _log = logging.getLogger(__name__)
 _KEY_FILE = "token.key"
+_OPENING_BYTES = 64 << 10
+"""Room for SQLite's index of the write-ahead log, and for a first commit."""
 
 
 @cache
@@ -109,8 +112,25 @@ class Folder:
         self._check_there()
         self._check_place()
         with self.translate_errors():
-            self._check_whole()
-            return SqliteLog(self.database, now)
+            frozen = self.is_frozen()
+            self._check_whole(frozen=frozen)
+            return SqliteLog(self.database, now, frozen=frozen)
+
+    def has_database(self) -> bool:
+        """Return whether the SQLite file exists, and is not empty."""
+        return self.database.is_file() and self.database.stat().st_size > 0
+
+    def is_frozen(self) -> bool:
+        """Return whether the folder is closed and cannot be written: its disk is full or read-only.
+
+        SQLite needs room for two more files even to read, unless it is told that the database will not change.
+        """
+        if self._pinned or not self.has_database():
+            return False
+        with suppress(FileNotFoundError):
+            if self.write_ahead_log.stat().st_size:
+                return False
+        return not has_room(self.path, _OPENING_BYTES) and not FileLock(self.sequencing_lock).is_locked()
 
     @contextmanager
     def translate_errors(self) -> Iterator[None]:
@@ -138,8 +158,7 @@ class Folder:
 
         This must not open the file: closing it would release the locks that SQLite has on it in this process.
         """
-        there = self.database.exists() and self.database.stat().st_size
-        if not there and (self.path / _KEY_FILE).exists():
+        if not self.has_database() and (self.path / _KEY_FILE).exists():
             raise corruption_error(self.database, "the folder has been served before, but the file is gone or empty")
 
     def _check_place(self) -> None:
@@ -162,7 +181,7 @@ class Folder:
             raise Unavailable(message)
         _warn_once(message)
 
-    def _check_whole(self) -> None:
+    def _check_whole(self, *, frozen: bool) -> None:
         """Raise Corrupt if the file was truncated within its last page, which SQLite would fill with zeros.
 
         This only works while the write-ahead log is empty, because the last pages may be there. The size is read in the
@@ -171,7 +190,8 @@ class Folder:
         if not self.database.exists():
             return
         ahead = self.write_ahead_log
-        with closing(sqlite3.connect(self.database, isolation_level=None)) as database:
+        opened = connect_frozen(self.database) if frozen else sqlite3.connect(self.database, isolation_level=None)
+        with closing(opened) as database:
             database.execute("BEGIN")
             (pages,), (page,) = (database.execute(f"PRAGMA page_{what}").fetchone() for what in ("count", "size"))
             if ahead.exists() and ahead.stat().st_size:
@@ -183,7 +203,7 @@ class Folder:
     def connection(self) -> sqlite3.Connection:
         """Open a connection that does not flush to disk itself; the log's connection does that."""
         self.require_in_place()
-        return connect(self.database, durable=False)
+        return connect_frozen(self.database) if self.is_frozen() else connect(self.database, durable=False)
 
     def usage(self) -> SqliteUsage:
         """Open the usage log. Raises Unavailable."""

@@ -16,7 +16,7 @@ import json
 import sqlite3
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import islice, takewhile
 from typing import TypeVar
@@ -61,8 +61,14 @@ _T = TypeVar("_T")
 class SqliteStore:
     """The store: one writer, which calls `apply`, and any number of readers."""
 
-    def __init__(self, connect: Callable[[], sqlite3.Connection], fresh: RowCache | None = None) -> None:
-        """`connect` opens a connection (autocommit, WAL). Pass `fresh` only if no other process writes the tables."""
+    def __init__(
+        self, connect: Callable[[], sqlite3.Connection], fresh: RowCache | None = None, *, replacing: bool = False
+    ) -> None:
+        """`connect` opens a connection (autocommit, WAL). Pass `fresh` only if no other process writes the tables.
+
+        A `replacing` store starts empty, and all its batches are one transaction. The old views stay in the file until
+        `commit_replacement`; closing the store before that leaves them as they were.
+        """
         self._fresh = fresh
         self._connect = connect
         self._db = connect()
@@ -76,8 +82,14 @@ class SqliteStore:
         """The error if a reader found the file damaged. The process must end then, as the log is in the same file."""
         self.altered: set[str] = set()
         """The keys of rows that were refused because somebody edited them."""
-        if self._load_meta("version") != str(VERSION):
-            self.clear()
+        try:
+            if replacing:
+                self._db.execute("BEGIN IMMEDIATE")
+            if replacing or self._load_meta("version") != str(VERSION):
+                self.clear()
+        except BaseException:
+            self._db.close()
+            raise
 
     # ---- writes ------------------------------------------------------------------------------------------------------
 
@@ -87,8 +99,7 @@ class SqliteStore:
         if self._fresh:
             self._fresh.begin_batch(ops)
         batch = Batch(self._db)
-        self._db.execute("BEGIN IMMEDIATE")
-        try:
+        with self._transaction():
             stored = self._load_checkpoint()
             if stored is not None and stored.offset >= checkpoint.offset:
                 answer: Applied = "duplicate"
@@ -98,10 +109,6 @@ class SqliteStore:
                 answer = "applied"
                 batch.write(ops)
                 self._put_meta("checkpoint", f"{checkpoint.offset} {checkpoint.position}")
-            self._db.execute("COMMIT")
-        finally:
-            if self._db.in_transaction:
-                self._db.execute("ROLLBACK")
         if self._fresh:
             self._fresh.finish_batch(batch.written)
         return answer
@@ -284,21 +291,19 @@ class SqliteStore:
         found = await self._run_read(lambda db: dict(select_in(db, sql, keys, name)), at_once=len(keys) <= _FEW_NAMES)
         return [found.get(key) for key in keys]
 
-    def renew(self) -> None:
-        """Delete the views if they were found to differ from the log. For the sequencing process, before it begins."""
-        if self._load_meta(_DISTRUSTED) is not None:
-            self.clear()
-
     def clear(self) -> None:
         """Delete all views and the checkpoint."""
         if self._fresh:
             self._fresh.forget()
-        self._db.execute("BEGIN IMMEDIATE")
-        for table in ("rows", "indexes", "places", "offsets", "attachments", "meta"):
-            self._db.execute(f"DROP TABLE view_{table}")  # another version may have other columns
-        for statement in _SCHEMA.split(";"):  # `executescript` would commit
-            self._db.execute(statement)
-        self._put_meta("version", str(VERSION))
+        with self._transaction():
+            for table in ("rows", "indexes", "places", "offsets", "attachments", "meta"):
+                self._db.execute(f"DROP TABLE view_{table}")  # another version may have other columns
+            for statement in _SCHEMA.split(";"):  # `executescript` would commit
+                self._db.execute(statement)
+            self._put_meta("version", str(VERSION))
+
+    def commit_replacement(self) -> None:
+        """Put the views of a `replacing` store in the place of the old ones."""
         self._db.execute("COMMIT")
 
     async def close(self) -> None:
@@ -308,6 +313,18 @@ class SqliteStore:
                 connection.close()
 
     # ---- inside ------------------------------------------------------------------------------------------------------
+
+    @contextmanager
+    def _transaction(self) -> Iterator[None]:
+        if self._db.in_transaction:  # that of a replacement
+            yield
+            return
+        self._db.execute("BEGIN IMMEDIATE")
+        try:
+            yield
+            self._db.execute("COMMIT")
+        finally:
+            self._db.rollback()
 
     async def _run_read(self, ask: Callable[[sqlite3.Connection], _T], *, at_once: bool) -> _T:
         return self._read(ask) if at_once else await asyncio.to_thread(self._read, ask)
@@ -329,7 +346,7 @@ class SqliteStore:
         except (sqlite3.DatabaseError, json.JSONDecodeError) as error:
             if isinstance(error, sqlite3.DatabaseError) and not isinstance(error, sqlite3.OperationalError):
                 self.damage = error
-            message = f"the views cannot be read ({error}); if that lasts, restore the data folder from a backup"
+            message = f"the views cannot be read ({error}); if that lasts, run `mnemolog repair` on the data folder"
             raise Unavailable(message) from error
 
     def _load_checkpoint(self) -> Checkpoint | None:
@@ -348,8 +365,14 @@ def has_other_version(database: sqlite3.Connection) -> bool:
     return bool(exists) and _read_meta(database, "version") not in {None, str(VERSION)}
 
 
+def is_distrusted(database: sqlite3.Connection) -> bool:
+    """Return whether the views were found to differ from the log."""
+    exists = database.execute("SELECT 1 FROM sqlite_master WHERE name = 'view_meta'").fetchone()
+    return bool(exists) and _read_meta(database, _DISTRUSTED) is not None
+
+
 def distrust(database: sqlite3.Connection) -> None:
-    """Note in the file that the views differ from the log, for `renew`."""
+    """Note in the file that the views differ from the log, so that the next holder rebuilds them."""
     database.execute("INSERT OR REPLACE INTO view_meta VALUES (?, '')", (_DISTRUSTED,))
 
 

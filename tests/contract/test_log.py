@@ -598,7 +598,7 @@ async def test_a_page_costs_what_it_holds(tmp_path: Path, monkeypatch: pytest.Mo
     asked: list[str] = []
 
     def connected(*args: Any, **named: Any) -> sqlite3.Connection:
-        database = sqlite3.Connection(*args, **named)
+        database: sqlite3.Connection = named.pop("factory")(*args, **named)
         database.set_trace_callback(asked.append)
         return database
 

@@ -34,7 +34,7 @@ from mnemolog.workers.log import sqlite_scrub
 from mnemolog.workers.log.sqlite_checkpoint import can_checkpoint_concurrently, cut_off, fold
 from mnemolog.workers.log.sqlite_expiry import OLDEST_COMMAND, OLDEST_OUTCOME, shorten
 from mnemolog.workers.log.sqlite_locks import GuardedConnection
-from mnemolog.workers.log.sqlite_packing import pack_headers, pack_outcome, unpack_headers, unpack_outcome
+from mnemolog.workers.log.sqlite_packing import REMEDY, pack_headers, pack_outcome, unpack_headers, unpack_outcome
 
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS commands ("offset" INTEGER PRIMARY KEY AUTOINCREMENT, id TEXT, key TEXT, headers TEXT,
@@ -100,9 +100,15 @@ def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connec
     return database
 
 
+def connect_frozen(path: Path) -> sqlite3.Connection:
+    """Open a closed database for reading, without creating any file beside it. Nobody may write to it meanwhile."""
+    address = f"{path.resolve().as_uri()}?immutable=1"
+    return sqlite3.connect(address, uri=True, isolation_level=None, check_same_thread=False)
+
+
 def corruption_error(path: Path, error: object) -> Corrupt:
     """Return the error for a file that SQLite cannot read."""
-    return Corrupt(f"{path} cannot be read as a mnemolog database ({error}); restore it from a backup")
+    return Corrupt(f"{path} cannot be read as a mnemolog database ({error}); {REMEDY}")
 
 
 @contextmanager
@@ -118,13 +124,21 @@ def translate_errors(what: str) -> Iterator[None]:
 class SqliteLog:
     """The log of an embedded deployment, which has only partition 0. Its methods run on the caller's thread."""
 
-    def __init__(self, path: Path, clock: Callable[[], int]) -> None:
-        """Open or create the file. `clock` returns µs since 1970."""
+    def __init__(self, path: Path, clock: Callable[[], int], *, frozen: bool = False) -> None:
+        """Open or create the file; a `frozen` one can only be read. `clock` returns µs since 1970."""
         self._path = path
         self._clock = clock
-        self._durable = connect(path, durable=True)
-        self._quick = connect(path, durable=False)
-        self._quick.executescript(_SCHEMA + sqlite_scrub.SCHEMA)
+        if frozen:
+            self._durable = self._quick = connect_frozen(path)
+        else:
+            self._durable = connect(path, durable=True)
+            self._quick = connect(path, durable=False)
+            try:
+                self._quick.executescript(_SCHEMA + sqlite_scrub.SCHEMA)
+            except BaseException:
+                self._quick.close()
+                self._durable.close()
+                raise
         self._marked = self._quick.execute("PRAGMA user_version").fetchone() == (FORMAT,)
         self._rows = 0
         self._rewritten: int | None = None

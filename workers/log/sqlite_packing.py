@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.errors import Corrupt
 
+REMEDY = "save what the data folder still has with `mnemolog repair`, or restore it from a backup"
+"""What every error about a damaged folder advises."""
 _PACKED = b"\x01"
 _WINDOW = -11
 """Deflate without a header, looking back 2 KiB."""
@@ -68,4 +70,4 @@ def _unpack(stored: bytes, dictionary: bytes) -> bytes:
 
 
 def _make_corruption_error() -> Corrupt:
-    return Corrupt("a record in the log is damaged; restore the data folder from a backup")
+    return Corrupt(f"a record in the log is damaged; {REMEDY}")

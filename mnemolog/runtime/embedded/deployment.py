@@ -8,15 +8,17 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from functools import partial
 
+from mnemolog.audit.log_reader import Differences
 from mnemolog.audit.proof.slot_scan import Footprint
+from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
 from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
-from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.domain.values.errors import Corrupt
 from mnemolog.runtime.data_folder import Folder, SequencingLock, require_folder
 from mnemolog.runtime.embedded.remains import find_remains
-from mnemolog.runtime.embedded.views import fill_views, open_views
+from mnemolog.runtime.embedded.views import open_views, replace_views
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import PartitionOutcome, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import ProgressBar
@@ -24,6 +26,7 @@ from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.sqlite import next_offset
+from mnemolog.workers.log.sqlite_packing import REMEDY
 
 _POLL = 0.2
 _PAGE = 1_000
@@ -145,15 +148,24 @@ class DataFolder:
             await log.close()
 
     async def rebuild_views(self, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
-        """Fill the views again in place. No server may run."""
-        del jobs, accept
+        """Replace the views. No server may run. Unless `accept`, an inconsistent log is refused. Raises Corrupt."""
+        del jobs
         folder = require_folder(self._settings)
         with SequencingLock(folder):
-            views = SqliteStore(folder.connection)
-            try:
-                views.clear()
-                end = await fill_views(folder, views, bar.update)
-            finally:
-                await views.close()
+            if not accept:
+                await self._require_consistent_log(bar)
+            end = await replace_views(folder, bar.update)
         sys.stdout.write(f"the views were filled again from {end} facts\n")
         return 0
+
+    async def _require_consistent_log(self, bar: ProgressBar) -> None:
+        """The views may have the only intact copy of what a damaged log has lost."""
+        async with self.log() as log:
+            differences = Differences()
+            await continue_check(log, ChainCheck(0, 1, differences), bar.update)
+        if differences.count:
+            message = (
+                f"the log is inconsistent, so the views stay as they are: {differences.said[0]}. Add --accept to"
+                f" rebuild them nevertheless, or {REMEDY}"
+            )
+            raise Corrupt(message)

@@ -40,6 +40,7 @@ from mnemolog.runtime.embedded.file_watcher import LockWatch
 from mnemolog.runtime.embedded.inbox import BESIDE, Inbox, PendingCallers, PendingCommand, fail_callers, settle
 from mnemolog.runtime.embedded.rewriting import NightlyRewrite
 from mnemolog.runtime.embedded.scrubbing import LONG, announce_wait, scrub_database
+from mnemolog.runtime.embedded.views import renew_views
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.process.clock import now
@@ -95,11 +96,11 @@ class LogLoop:
         watch = watch or Instrumentation()
         self.sequencing = PartitionHealth(0)
         self.projecting = PartitionHealth(0)
+        run_blocking(renew_views(folder))
         self.log: SqliteLog = folder.log()
         folder.pin()
         self._folder = folder
         self.store = SqliteStore(folder.connection, RowCache(_CREDENTIALS))
-        self.store.renew()
         self.projected = Watermark()
         self.failed: BaseException | None = None
         self.on_failure: Callable[[], None] = lambda: None

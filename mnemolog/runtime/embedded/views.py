@@ -1,14 +1,16 @@
-"""Open the views of a data folder for a command, which may be the first program to see the folder after an update."""
+"""Open and rebuild the views of a data folder. Old views stay in the file until their replacement is complete."""
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
-from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.ports.storage import Log
+from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.projections.projector import Projector
-from mnemolog.projections.stores.sqlite import SqliteStore, has_other_version
+from mnemolog.projections.stores.sqlite import SqliteStore, has_other_version, is_distrusted
 from mnemolog.runtime.data_folder import Folder, SequencingLock
+from mnemolog.workers.log.sqlite_packing import REMEDY
 
 
 async def open_views(folder: Folder) -> SqliteStore:
@@ -20,10 +22,12 @@ async def open_views(folder: Folder) -> SqliteStore:
         if outdated and not lock.acquire():
             message = f"another version of mnemolog is using {folder.path}: stop it, or run this command with that one"
             raise Unavailable(message)
+        if outdated:
+            await replace_views(folder)
         store = SqliteStore(folder.connection)
         try:
-            if outdated or (await _is_behind(folder, store) and lock.acquire()):
-                await fill_views(folder, store)
+            if await _is_behind(folder, store) and lock.acquire():
+                await _catch_up(folder, store)
         except BaseException:
             await store.close()
             raise
@@ -32,16 +36,49 @@ async def open_views(folder: Folder) -> SqliteStore:
         lock.release()
 
 
-async def fill_views(folder: Folder, store: SqliteStore, on_progress: OnProgress = ignore_progress) -> int:
-    """Project all facts into the views; return the end of the log. The caller must hold the sequencing lock."""
+async def renew_views(folder: Folder) -> None:
+    """Replace views that are of another release, or differ from the log. The caller must hold the sequencing lock."""
+    if not folder.has_database():
+        return
+    with closing(folder.connection()) as database:
+        needed = has_other_version(database) or is_distrusted(database)
+    if needed:
+        await replace_views(folder)
+
+
+async def replace_views(folder: Folder, on_progress: OnProgress = ignore_progress) -> int:
+    """Make the views anew in one transaction, and return the end of the log. Raises Corrupt, Unavailable.
+
+    The caller must hold the sequencing lock.
+    """
+    with folder.translate_errors():
+        async with AsyncExitStack() as stack:
+            log = folder.log()
+            stack.push_async_callback(log.close)
+            store = SqliteStore(folder.connection, replacing=True)
+            stack.push_async_callback(store.close)
+            try:
+                end = await _project_all(log, store, on_progress)
+            except Malformed as error:
+                message = f"{error}. If a newer release has written {folder.path}, use that one; otherwise {REMEDY}"
+                raise Malformed(message) from error
+            store.commit_replacement()
+            return end
+
+
+async def _catch_up(folder: Folder, store: SqliteStore) -> None:
     log = folder.log()
     try:
-        end, projector = await log.end(0), Projector(log, store)
-        while await projector.step():
-            on_progress("fill", projector.checkpoint.offset, end)
-        return end
+        await _project_all(log, store, ignore_progress)
     finally:
         await log.close()
+
+
+async def _project_all(log: Log, store: SqliteStore, on_progress: OnProgress) -> int:
+    end, projector = await log.end(0), Projector(log, store)
+    while await projector.step():
+        on_progress("fill", projector.checkpoint.offset, end)
+    return end
 
 
 async def _is_behind(folder: Folder, store: SqliteStore) -> bool:

@@ -2,15 +2,28 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import sqlite3
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from mnemolog.domain.values.errors import Unavailable
 
 _log = logging.getLogger(__name__)
 DISK_ERRORS = (OSError, sqlite3.OperationalError, Unavailable)
+_UNWRITABLE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS, errno.EACCES, errno.EPERM})
+
+
+def has_room(folder: Path, size: int) -> bool:
+    """Return whether a file of `size` bytes can be written into a folder. Quotas and limits show only by trying."""
+    try:
+        with tempfile.TemporaryFile(dir=folder, buffering=0) as probe:
+            return probe.write(bytes(size)) == size
+    except OSError as error:
+        return error.errno not in _UNWRITABLE
 
 
 @contextmanager

@@ -95,7 +95,7 @@ def test_a_published_event_with_such_a_time_is_refused(created: str) -> None:
 
 def test_such_times_that_an_earlier_release_has_stored_are_readable(tmp_path: Path) -> None:
     """They are shown as the first and the last time that there is, and the log still verifies."""
-    owner = {"agent": "default", "invoker": "bob"}
+    owner = {"agent": "assistant", "invoker": "bob"}
     slot = slot_of_command("local", "", wishes.add_memory("jazz", **owner))
     kinds = [
         ("memory.add-memory.v1", owner, {"content": "jazz"}),

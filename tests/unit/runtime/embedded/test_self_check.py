@@ -21,7 +21,7 @@ from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector
-from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.projections.stores.sqlite import SqliteStore, is_distrusted
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.log_loop import LogLoop
@@ -109,11 +109,12 @@ def test_an_edited_row_is_refused_and_made_anew_at_the_next_start(scene: Path, t
         assert store.altered == {key}
         await store.close()
 
-        store, log = SqliteStore(opened), SqliteLog(path, lambda: 0)
-        store.renew()
+        assert is_distrusted(database)
+        log, store = SqliteLog(path, lambda: 0), SqliteStore(opened, replacing=True)
         projector = Projector(log, store)
         while await projector.step():
             pass
+        store.commit_replacement()
         assert sorted([row async for row in SqliteDump(database).rows(0)]) == sorted(before)
         await store.close()
         await log.close()
