@@ -12,11 +12,11 @@ import math
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 
 from mnemolog.domain.ports.storage import Embedder, Log, Store, Vectors
-from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.projections.embedding.batching import LOT, cores
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.runtime.data_folder import Folder
@@ -188,6 +188,13 @@ class IndexThread:
             asyncio.run(self._main())
 
     async def _main(self) -> None:
+        try:
+            with suppress(Fenced):  # the folder's files are gone, which the log's thread reports
+                await self._follow_log()
+        finally:
+            await self.loading.close()
+
+    async def _follow_log(self) -> None:
         async with self._followed() as (log, store):
             tasks = [asyncio.create_task(self._keep(log, store, p)) for p in range(len(self._indexed))]
             await self._ended.wait_for(0, math.inf)
@@ -197,7 +204,6 @@ class IndexThread:
             for task in late:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-        await self.loading.close()
 
     async def _keep(self, log: Log, store: Store, partition: int) -> None:
         """Index a partition until the thread is stopped. After an error, continue at the checkpoint."""
