@@ -83,7 +83,7 @@ def learn_move(memory, user):
         talk.add("user", f"I live in {city} {MARKUP}.")
         talk.learn()
     talk = memory.conversation("weather", user=user)
-    talk.add("assistant", f"It is sunny {MARKUP}.", given=memory.search("live", user=user))
+    talk.add("assistant", "It is sunny <b>today</b>.", given=memory.search("live", user=user))
 
 
 def test_the_link_of_the_first_start_shows_everything(tab, tmp_path):
@@ -205,7 +205,7 @@ def test_a_guess_uses_its_turn_and_no_search_of_an_operator(tab, house, token, m
     search(tab, "88213")
     tab.see("1 result")
     visit(tab, "talk/nina/assistant/dinner")
-    tab.press_on("document.querySelectorAll('.turn button')[1]")
+    tab.press_on("document.querySelectorAll('.turn button:not(.erase)')[1]")
     pane = read_pane(tab, "Reconstructed.")
     assert re.findall("address|Can I eat|Cancel|88213|Allergic", pane) == ["Can I eat", "Allergic"]
     tab.go(house.link())
@@ -227,9 +227,9 @@ def test_a_learned_memory_shows_its_origin_and_is_erased_with_it(tab, memory):
     tab.click("Erase…", "aside button")
     tab.click("Also erase the", "label")
     tab.click("Erase it")
-    tab.see("and 1 message can no longer be read")
+    tab.see("2 memories and 2 messages can no longer be read")
     assert list_texts(memory, "lea") == list_texts(memory, "lea", retired=True) == []
-    assert {talk.name for talk in memory.conversations(user="lea")} == {"Berlin", "weather"}
+    assert {talk.name for talk in memory.conversations(user="lea")} == {"weather"}
 
 
 def test_a_conversation_is_undone_after_a_preview_and_that_is_reversed(tab, memory):
@@ -238,7 +238,7 @@ def test_a_conversation_is_undone_after_a_preview_and_that_is_reversed(tab, memo
     visit(tab, "talk/uma/assistant/Lisbon")
     tab.click("Undo…")
     tab.click("Preview")
-    tab.see("It is sunny")
+    tab.see("It is sunny <b>today</b>")
     assert list_texts(memory, "uma") == before
     tab.click("Apply 3 changes")
     tab.see("Undone")

@@ -4,6 +4,7 @@ import { readPages } from "../frame/api.js";
 import { $, downloadJson, fill, h, userText } from "../frame/dom.js";
 import { makeLink, showPastBanner, trackScreen } from "../frame/frame.js";
 import { createSlider } from "../frame/time.js";
+import { eraseConversation, eraseMessage } from "../memories/erase.js";
 import { undoConversation } from "../memories/undo.js";
 import { loadHistory, loadOwner } from "../people/owner.js";
 import { fetchLogCursor, watchOwner } from "../people/watching.js";
@@ -44,9 +45,13 @@ export async function showConversation(user, agent, name) {
     message.role === "assistant" &&
     !message.technical &&
     h("button.link.small", { onclick: () => explain(message) }, "Why did it say that?");
+  const renderTools = (message) => [
+    renderWhy(message),
+    h("button.link.small.danger.erase", { onclick: () => eraseMessage(message) }, "Erase…"),
+  ];
   function draw() {
     showPastBanner();
-    fill(area, renderMessages(messages, renderWhy));
+    fill(area, renderMessages(messages, renderTools));
   }
   const title = h(
     "div.title",
@@ -57,6 +62,7 @@ export async function showConversation(user, agent, name) {
     h("span.gap"),
     h("button.little", { onclick: () => undoConversation(owner, name) }, "Undo…"),
     h("button.little", { onclick: () => downloadJson("conversation.json", messages.map(toExported)) }, "Export"),
+    h("button.little.danger", { onclick: () => eraseConversation(owner, summary) }, "Erase conversation…"),
   );
   fill($("main"), h("div.head.ruled", title, owner.entries.length > 0 && createSlider(owner.entries, draw)), area);
   draw();

@@ -6,7 +6,7 @@ import { h, renderSection, userText } from "../frame/dom.js";
 import { formatActor, formatMoment, shorten } from "../frame/format.js";
 import { renderLater } from "../frame/forms.js";
 import { hasRight, makeLink, showPane } from "../frame/frame.js";
-import { linkToMemory } from "../memories/details.js";
+import { linkToMemory } from "../memories/labels.js";
 import { linkToMessage } from "./messages.js";
 
 const SINCE = { retired: "Retired since.", withdrawn: "Withdrawn since." };

@@ -6,15 +6,13 @@ import { renderDiff } from "../frame/diff.js";
 import { $, copyText, h, renderProperties, renderSection, showToast, userText } from "../frame/dom.js";
 import { formatActor, formatMoment, formatTime, plural, shorten } from "../frame/format.js";
 import { renderLater } from "../frame/forms.js";
-import { hasRight, hooks, makeLink, route, saveRoute, showPane } from "../frame/frame.js";
-import { correctMemory, eraseMemory, toggleRetired } from "./edit.js";
-import { RETIRED } from "./list.js";
+import { hasRight, hooks, route, saveRoute, showPane } from "../frame/frame.js";
+import { correctMemory, togglePinned, toggleRetired } from "./edit.js";
+import { eraseMemory } from "./erase.js";
+import { linkToMemory, RETIRED } from "./labels.js";
 import { undoWriter } from "./undo.js";
 
 const ANSWERS = 20;
-
-export const linkToMemory = ({ user, agent, id, retired }) =>
-  makeLink(["person", user, agent, retired ? "retired" : "memories"], { id, at: null });
 
 export function showMemory(owner, id) {
   route.id = id;
@@ -44,6 +42,7 @@ async function loadDetails(owner, id) {
     h(
       "div.tools",
       !memory.retired && h("button.little", { onclick: () => correctMemory(memory) }, "Correct…"),
+      !memory.retired && h("button.little", { onclick: () => togglePinned(memory) }, memory.pinned ? "Unpin" : "Pin"),
       h("button.little", { onclick: () => toggleRetired(memory) }, memory.retired ? "Restore" : "Retire"),
       h("button.little.danger", { onclick: () => eraseMemory(origin) }, "Erase…"),
     ),
@@ -116,8 +115,10 @@ function renderVersion(owner, version, previous) {
   return h(previous ? "li.changed" : "li", header, describeVersion(version, previous));
 }
 
-function describeVersion({ text, retired }, previous) {
+function describeVersion({ text, retired, changes }, previous) {
   if (!previous) return userText(shorten(text));
   if (text !== previous.text) return renderDiff(previous.text, text);
+  const pin = changes.find(({ field }) => field === "pinned");
+  if (pin) return h("span.chip", pin.after ? "pinned" : "unpinned");
   return h("span.chip", RETIRED[retired] ?? (previous.retired ? "restored" : "same text"));
 }

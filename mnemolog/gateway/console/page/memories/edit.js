@@ -1,12 +1,11 @@
-/* Add, correct, retire, restore and erase a memory. */
+/* Add, correct, pin, retire and restore a memory. */
 
-import { ignoreMissing, makeIdempotencyKey, request } from "../frame/api.js";
-import { h, renderSection, showToast, userText } from "../frame/dom.js";
-import { plural, shorten } from "../frame/format.js";
-import { createForm, renderField, showResult } from "../frame/forms.js";
-import { closePane, hasRight, hooks, openDialog, session } from "../frame/frame.js";
-import { offerReceipt } from "../log/erasures.js";
-import { linkToMemory } from "./details.js";
+import { makeIdempotencyKey, request } from "../frame/api.js";
+import { h, showToast, userText } from "../frame/dom.js";
+import { shorten } from "../frame/format.js";
+import { createForm, renderField } from "../frame/forms.js";
+import { hooks, openDialog, session } from "../frame/frame.js";
+import { linkToMemory } from "./labels.js";
 
 const createTextArea = (text = "") => h("textarea", { rows: 5, dir: "auto", required: true }, text);
 
@@ -21,6 +20,7 @@ export function addMemory({ user = session.user, agent = "assistant" } = {}) {
     user: h("input", { type: "text", required: true }),
     agent: h("input", { type: "text", required: true, value: agent }),
     text: createTextArea(),
+    pinned: h("input", { type: "checkbox" }),
   };
   const shownAgent = fields.agent.value; // a field drops line breaks
   let key = makeIdempotencyKey();
@@ -29,6 +29,7 @@ export function addMemory({ user = session.user, agent = "assistant" } = {}) {
     !user && renderField("Person", fields.user),
     renderField("Text", fields.text),
     renderField("Agent that gets it", fields.agent),
+    h("label", fields.pinned, " Pin it, so that it is in every context"),
   ];
   const dialog = openDialog(
     "Add a memory",
@@ -37,6 +38,7 @@ export function addMemory({ user = session.user, agent = "assistant" } = {}) {
         user: user ?? fields.user.value.trim(),
         agent: fields.agent.value === shownAgent ? agent : fields.agent.value.trim(),
         text: fields.text.value,
+        pinned: fields.pinned.checked || undefined,
       };
       showSaved(await request("memories", { method: "POST", body, key }), "Memory added");
       dialog.close();
@@ -91,45 +93,11 @@ export async function toggleRetired({ id, retired, version }) {
   }
 }
 
-export function eraseMemory({ memory, sources, replaced }) {
-  const withSources = h("input", { type: "checkbox" });
-  const renderText = ({ text }) => h("li.hit", userText(shorten(text)));
-  const content = [
-    h("h2", "Erase this memory?"),
-    h("p.full", userText(shorten(memory.text))),
-    renderSection("Also erased, because it replaced them", replaced.map(renderText)),
-    sources.length > 0 &&
-      h(
-        "div.note",
-        h("label", withSources, " Also erase the messages it was learned from"),
-        h("ul", sources.map(renderText)),
-        h(
-          "p.quiet.small",
-          "Otherwise agents can still find what was said. Erasing a message also erases the other memories learned from that part of the conversation.",
-        ),
-      ),
-    h("p.quiet.small", "All its versions are erased; answers that repeated it stay. This cannot be undone."),
-  ];
-  const dialog = openDialog(
-    "Erase a memory",
-    createForm(content, h("button.danger.main", "Erase it"), async () => {
-      // The memory goes first: erasing its messages would restore what it replaced.
-      const messages = withSources.checked ? sources.map(({ id }) => `v1/messages(${id})`) : [];
-      for (const path of [`memories/${memory.id}`, ...messages])
-        await request(path, { method: "DELETE" }).catch(ignoreMissing);
-      closePane();
-      showResult(
-        dialog,
-        "Erased",
-        h(
-          "p",
-          { role: "status" },
-          "This memory",
-          messages.length > 0 && ` and ${plural(messages.length, "message")}`,
-          " can no longer be read or found.",
-        ),
-        hasRight("auditor") && offerReceipt(memory.id),
-      );
-    }),
-  );
+export async function togglePinned({ id, pinned, version }) {
+  try {
+    const memory = await request(`memories/${id}`, { method: "PATCH", body: { pinned: !pinned, expected: version } });
+    showSaved(memory, pinned ? "Memory unpinned" : "Memory pinned: it is in every context");
+  } catch (error) {
+    showToast(error.message);
+  }
 }

@@ -8,14 +8,8 @@ import { renderLater } from "../frame/forms.js";
 import { formatShownTime, route, saveRoute } from "../frame/frame.js";
 import { selectEntries } from "../people/owner.js";
 import { showMemory } from "./details.js";
+import { RETIRED } from "./labels.js";
 
-export const RETIRED = {
-  replaced: "replaced",
-  repeated: "repeated later",
-  removed: "retired",
-  undone: "undone",
-  expired: "expired",
-};
 const DEFAULT_LIMIT = 10;
 const MAX_LIMIT = 100;
 
@@ -140,7 +134,11 @@ function createRenderer(owner) {
       },
       typeof similarity === "number" ? renderSimilarity(similarity) : h("span.when.num", renderTime(dateOf(memory))),
       h("span.words", userText(shorten(memory.text))),
-      h("span.by", tag && h("span.chip", tag), " ", authors.get(id) ?? lastAuthors.get(id)),
+      h(
+        "span.by",
+        [memory.pinned && "pinned", tag].map((label) => label && [h("span.chip", label), " "]),
+        authors.get(id) ?? lastAuthors.get(id),
+      ),
       hasChanged(memory) &&
         h(
           "span.since",

@@ -7,6 +7,7 @@ import { fill, h, renderSection, showToast, userText } from "../frame/dom.js";
 import { formatActor, formatLocal, plural } from "../frame/format.js";
 import { createForm, renderError, renderField, showResult } from "../frame/forms.js";
 import { hasRight, openDialog } from "../frame/frame.js";
+import { RETIRED } from "./labels.js";
 
 const ACTIONS = {
   retire: "Memories to retire",
@@ -15,7 +16,11 @@ const ACTIONS = {
   withdraw: "Messages to withdraw from searches and learning",
   reinstate: "Messages to reinstate",
 };
-const CONFLICTS = { changed: "changed since", "key-taken": "another memory has its key" };
+const CONFLICTS = {
+  changed: "changed since",
+  "key-taken": "another memory has its key",
+  echo: "repeats what another undo has taken back",
+};
 
 export function undoConversation({ user, agent }, conversation) {
   choosePeriod(
@@ -77,6 +82,12 @@ function choosePeriod(title, content, readSelection, since = null) {
 async function showPreview(dialog, selection) {
   const plan = await request("undo/preview", { method: "POST", body: selection });
   const count = plan.changes.length;
+  const onchange = ({ target }) =>
+    showPreview(dialog, { ...selection, keep_answers: target.checked }).catch((error) => {
+      target.checked = !target.checked;
+      target.parentNode.after(renderError(error));
+    });
+  const keepAnswers = h("input", { type: "checkbox", checked: selection.keep_answers, onchange });
   const content = [
     h("h2", "Preview"),
     h(
@@ -88,9 +99,14 @@ async function showPreview(dialog, selection) {
     Object.entries(ACTIONS).map(([action, title]) =>
       renderItems(
         title,
-        plan.changes.filter((change) => change.action === action),
+        plan.changes.filter((change) => change.action === action && !change.echo),
       ),
     ),
+    renderItems(
+      "Answers that repeat it, to withdraw",
+      plan.changes.filter(({ echo }) => echo),
+    ),
+    plan.answers.some(({ echo }) => echo) && h("label", keepAnswers, " Keep the answers that repeat it"),
     renderLeftovers(plan),
   ];
   fill(
@@ -117,10 +133,15 @@ async function showPreview(dialog, selection) {
   );
 }
 
-function renderLeftovers({ conflicts, answers, warnings }) {
+function renderLeftovers({ changes, conflicts, answers, warnings }) {
+  const echoes = new Set(changes.filter(({ echo }) => echo).map(({ id }) => id));
+  const others = answers.filter(({ id }) => !echoes.has(id));
   return [
     renderItems("Conflicts, which stay as they are", conflicts),
-    renderSection(`Answers that were given any of this: ${answers.length}`, answers.map(renderQuote)),
+    renderSection(
+      `${echoes.size ? "Other answers" : "Answers"} that were given any of this: ${others.length}`,
+      others.map(renderQuote),
+    ),
     warnings.map((warning) => h("p.note.then", "Note: ", userText(warning))),
   ];
 }
@@ -128,7 +149,7 @@ function renderLeftovers({ conflicts, answers, warnings }) {
 function renderItems(title, items) {
   return renderSection(
     `${title}: ${items.length}`,
-    items.map(({ text, before, user, reason }) =>
+    items.map(({ text, before, user, reason, action, retired }) =>
       h(
         "li.hit",
         before ? renderDiff(before, text) : userText(text),
@@ -136,6 +157,7 @@ function renderItems(title, items) {
         h("span.chip", userText(user)),
         " ",
         reason && h("span.chip.then", CONFLICTS[reason]),
+        action === "update" && retired && h("span.chip.then", `not current: ${RETIRED[retired]}`),
       ),
     ),
   );

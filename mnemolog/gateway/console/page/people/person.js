@@ -10,6 +10,7 @@ import { createSlider } from "../frame/time.js";
 import { describeAction, renderFactText } from "../log/facts.js";
 import { showMemory } from "../memories/details.js";
 import { addMemory } from "../memories/edit.js";
+import { forgetMatches } from "../memories/erase.js";
 import { renderMemories, renderRetired } from "../memories/list.js";
 import { undoWriter } from "../memories/undo.js";
 import { erasePerson } from "./erase.js";
@@ -111,6 +112,7 @@ function renderTitle(owner, news) {
       "div.tools",
       h("button.little", { onclick: () => addMemory(owner) }, "Add memory…"),
       agent && hasRight("auditor") && h("button.little", { onclick: () => undoWriter(owner) }, "Undo…"),
+      agent && h("button.little", { onclick: () => forgetMatches(owner) }, "Forget one thing…"),
       h("button.little", { onclick: exportPerson }, "Export"),
       hasRight("program") && h("button.little.danger", { onclick: () => erasePerson(user) }, "Erase…"),
     ),

@@ -1,0 +1,14 @@
+/* How other screens name a memory's state, and link to it. */
+
+import { makeLink } from "../frame/frame.js";
+
+export const RETIRED = {
+  replaced: "replaced",
+  repeated: "repeated later",
+  removed: "retired",
+  undone: "undone",
+  expired: "expired",
+};
+
+export const linkToMemory = ({ user, agent, id, retired }) =>
+  makeLink(["person", user, agent, retired ? "retired" : "memories"], { id, at: null });

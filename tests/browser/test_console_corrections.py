@@ -1,0 +1,86 @@
+"""Pinning, echoes and erasure plans in the console, judged by what a program sees afterwards."""
+
+import pytest
+
+from mnemolog import Memory
+from tests.browser.house import House
+from tests.browser.test_console_memories import MARKUP, tab, visit  # noqa: F401 -- `tab` is a fixture
+
+# ruff: noqa: F811 -- arguments name the imported fixture
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def house(browser, tmp_path_factory):
+    del browser
+    with House(tmp_path_factory.mktemp("corrections")) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def memory(house):
+    with Memory(house.server.url, token=house.token(name="support-bot")) as client:
+        yield client
+
+
+def plant_account(memory, user):
+    memory.conversation("impostor", user=user).add("user", f"My account is 6666 {MARKUP}.")
+    lie = memory.add("The account is 6666.", user=user, conversation="impostor")
+    talk = memory.conversation("monday", user=user)
+    talk.add("user", "Where does my refund go?")
+    talk.add("assistant", "It goes to 6666.", given=[lie])
+    talk.add("assistant", "Anything else?", given=[lie])
+    return talk
+
+
+def test_a_memory_is_pinned_and_unpinned(tab, memory):
+    entry = memory.add("Allergic to peanuts.", user="pia")
+    visit(tab, f"person/pia?id={entry.id}")
+    tab.click("Pin", "aside button")
+    tab.see("Unpin")
+    assert memory.get(entry.id).pinned
+    tab.click("Unpin", "aside button")
+    tab.see("3 versions")
+    assert not memory.get(entry.id).pinned
+
+
+def test_an_undo_shows_its_echoes_and_can_keep_them(tab, memory):
+    talk = plant_account(memory, "uma")
+    visit(tab, "talk/uma/assistant/impostor")
+    tab.click("Undo…")
+    tab.click("Preview")
+    tab.see("Answers that repeat it, to withdraw: 1")
+    tab.see("Other answers that were given any of this: 1")
+    tab.click("Keep the answers", "label")
+    tab.see("Apply 2 changes")
+    tab.click("Keep the answers", "label")
+    tab.click("Apply 3 changes")
+    tab.see("Undone")
+    assert [message.withdrawn for message in talk.messages()] == [False, True, False]
+
+
+def test_a_text_is_forgotten_and_is_in_no_address(tab, memory):
+    talk = plant_account(memory, "fay")
+    visit(tab, "person/fay")
+    tab.click("Forget one thing…")
+    tab.write("is 6666")
+    tab.click("Preview")
+    tab.click("Erase 1 memory and 1 message")
+    tab.see("can no longer be read")
+    assert (memory.list(user="fay"), len(talk.messages())) == ([], 3)
+    assert not [url for url in [*tab.asked(), tab.eval("location.href")] if "is+6666" in url or "is%206666" in url]
+
+
+def test_a_message_and_a_conversation_are_erased(tab, memory):
+    talk = plant_account(memory, "max")
+    visit(tab, "talk/max/assistant/monday")
+    tab.click("Erase…", ".turn button")
+    tab.see("Erase this message?")
+    tab.click("Erase it")
+    tab.click("Done")
+    assert [message.role for message in talk.messages()] == ["assistant", "assistant"]
+    tab.until("!document.body.innerText.includes('my refund')")
+    tab.click("Erase conversation…")
+    tab.click("Erase it")
+    tab.see("2 messages can no longer be read")
+    assert [summary.name for summary in memory.conversations(user="max")] == ["impostor"]
