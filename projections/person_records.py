@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -87,6 +88,15 @@ def everything(_slot: int, _row: Row) -> bool:
 def before_edge(extent: Extent) -> Wanted:
     """Count the records whose commands lie before an erasure's edge."""
     return lambda slot, row: extent.covers(slot, row.get("source", 0))
+
+
+class Speech(NamedTuple):
+    """Another person's conversation, and how many of its messages name somebody as their speaker."""
+
+    user: str
+    agent: str
+    conversation: str
+    messages: int
 
 
 class RecordFinder:
@@ -185,6 +195,16 @@ class RecordFinder:
             if len(names) == limit:
                 break
         return sorted(filter(part.search, names - {user})), len(names) != limit
+
+    async def find_speech(self, tenant: str, speaker: str, limit: int) -> Sequence[Speech]:
+        """Return at most `limit` conversations of other users in which somebody of this name has spoken."""
+        stem, speeches = keys.spoken_by(tenant, speaker), []
+        for partition in self._partitions:
+            for name, size in await self._store.names(partition, stem, after=stem, limit=limit):
+                user, agent, conversation = json.loads(name)[-3:]
+                if user != speaker:
+                    speeches.append(Speech(user, agent, conversation, size))
+        return sorted(speeches)[:limit]
 
     async def _add_space(self, tenant: str, space: str, found: Records, wanted: Wanted) -> None:
         found.spaces.add(space)

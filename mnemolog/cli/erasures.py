@@ -16,16 +16,21 @@ from mnemolog.runtime.deployment import open_audit_log, operator
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention.erasure_list import apply
+from mnemolog.runtime.settings.kept import read_kept
 from mnemolog.runtime.settings.settings import Settings
 
 
 async def write_list(settings: Settings, options: argparse.Namespace) -> int:
     """Write the list of a log's erasures."""
     created = to_text(now())
+    in_folder = read_kept(settings.data) if settings.runtime == "embedded" else {}
+    kept = {name: entry.value for name, entry in in_folder.items()}
     with ProgressBar() as bar:
         async with open_audit_log(settings) as here:
             try:
-                count = await write(here.log, here.partitions, options.file, created, bar.update, force=options.force)
+                count = await write(
+                    here.log, here.partitions, options.file, created, bar.update, settings=kept, force=options.force
+                )
             except OSError as error:
                 message = f"the list of erasures {options.file} cannot be written: {error.strerror}"
                 raise Unavailable(message) from error

@@ -30,7 +30,7 @@ from mnemolog.runtime.operator import operator_context
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.context import Context
 from mnemolog.service.models import parse_request
-from mnemolog.service.people_models import NewHold, PeopleQuery, Person, PersonPreview, PersonRef
+from mnemolog.service.people_models import NewHold, PeopleQuery, Person, PersonPreview, PersonRef, SpokenIn
 from mnemolog.service.services import Services
 
 _PAGE = 1_000
@@ -92,10 +92,12 @@ async def _erase(settings: Settings, ctx: Context, who: PersonRef, options: argp
     else:
         _put(None, f"erased: {_describe_counts(counts)} (erasure {result.id})")
     _warn_of_similar(result.similar, "erased", compared=result.compared)
+    _warn_of_speech(result.spoke_in, "erased")
     if not result.done:
+        kept = _describe_counts(result.left.model_dump(exclude={"conversations"}))
         sys.stderr.write(
             f"not all: the legal hold of {escape_controls(', '.join(result.held))} keeps"
-            f" {_describe_counts(result.left.model_dump())} until it is released. There is no receipt before.\n"
+            f" {kept} until it is released. There is no receipt before.\n"
         )
         return 1
     if options.receipt is None:
@@ -108,6 +110,7 @@ def _print_preview(preview: PersonPreview, *, in_json: bool) -> None:
     counts = {"memories": preview.memories, "messages": preview.messages, **preview.found.model_dump()}
     _put(None, _dump_json(preview.model_dump()) if in_json else f"would go: {_describe_counts(counts)}")
     _warn_of_similar(preview.similar, "included")
+    _warn_of_speech(preview.spoke_in, "included")
     if preview.held:
         share = "all" if preview.user in preview.held else "some"
         sys.stderr.write(f"the legal hold of {escape_controls(', '.join(preview.held))} keeps {share} of it\n")
@@ -118,6 +121,12 @@ def _warn_of_similar(names: Sequence[str], verb: str, *, compared: bool = True) 
         sys.stderr.write("not all users were checked for similar names; `people erase --dry-run` checks all\n")
     if names:
         sys.stderr.write(f"not {verb}, but perhaps the same person: {escape_controls(shlex.join(names))}\n")
+
+
+def _warn_of_speech(conversations: Sequence[SpokenIn], verb: str) -> None:
+    for spoken in conversations:
+        place = f"conversation {spoken.conversation!r} of user {spoken.user!r} with agent {spoken.agent!r}"
+        sys.stderr.write(f"not {verb}: {_describe_counts({'messages': spoken.messages})} by this speaker in {place}\n")
 
 
 def _describe_counts(counts: Mapping[str, int]) -> str:

@@ -24,7 +24,7 @@ def add_restore(parser: argparse.ArgumentParser) -> None:
 def restore(settings: Settings, options: argparse.Namespace) -> int:
     """Restore a backup; return the exit code."""
     erasures = None if options.erasures is None else read(options.erasures)
-    manifest, done = restore_backup(settings, options.backup, erasures, force=options.force)
+    manifest, done = restore_backup(settings, options.backup, erasures, force=options.force, named=options.named)
     again = (
         f"; {done.erased:,} things that were erased since are erased again"
         if erasures

@@ -50,6 +50,7 @@ from mnemolog.client.models import (
     Message,
     Page,
     Person,
+    SpokenIn,
     Version,
 )
 from mnemolog.client.recall import Context, ContextItem, MessageHit, MessageHits
@@ -91,6 +92,7 @@ __all__ = [
     "Person",
     "RetentionPolicy",
     "RetentionPreview",
+    "SpokenIn",
     "TooLarge",
     "Unavailable",
     "UndoAnswer",

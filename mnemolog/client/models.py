@@ -116,12 +116,23 @@ class Person:
 
 
 @dataclass(frozen=True, slots=True)
+class SpokenIn:
+    """A conversation of another user, and how many of its messages have a person's name as their speaker."""
+
+    user: str
+    agent: str
+    conversation: str
+    messages: int
+
+
+@dataclass(frozen=True, slots=True)
 class Forgotten:
     """What an erasure has hidden: the number of agents, memory spaces, own sessions, and events in others' sessions.
 
     `id` identifies the erasure, for a receipt. `credentials` is the number of revoked ones. If it is not `done`,
     the legal holds of the people in `held` keep what `left` counts, which stays readable until they are released.
     `similar` are other users whose names contain this one, such as `memories.ann`; they were not erased.
+    Nor was what a speaker of this name said in other users' conversations: `spoke_in` names them, `left` counts them.
     """
 
     id: str | None
@@ -134,6 +145,7 @@ class Forgotten:
     left: Mapping[str, int] = field(default_factory=dict, hash=False)
     held: tuple[str, ...] = ()
     similar: tuple[str, ...] = ()
+    spoke_in: tuple[SpokenIn, ...] = ()
 
 
 class Page(list[T], Generic[T]):
@@ -212,7 +224,13 @@ def forgotten(said: Mapping[str, Any]) -> Forgotten:
         left={name: count for name, count in said.get("left", {}).items() if count},
         held=tuple(said.get("held", ())),
         similar=tuple(said.get("similar", ())),
+        spoke_in=tuple(
+            SpokenIn(**{name: row[name] for name in SpokenIn.__annotations__}) for row in said.get("spoke_in", ())
+        ),
     )
+    if result.spoke_in:
+        message = "erasure %s has left what a speaker of this name said in others' conversations (%d); see spoke_in"
+        logging.getLogger(__name__).warning(message, result.id, len(result.spoke_in))
     if not result.done:
         logging.getLogger(__name__).warning("erasure %s is not complete: a legal hold keeps %s", result.id, result.left)
     return result

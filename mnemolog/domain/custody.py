@@ -122,6 +122,7 @@ CUSTODY: dict[type[Payload], Custody] = {
         "client secret_sha256 identity_zone subscribers roles admin ends", OnRestore.LOSE
     ),
     access.ClientRevoked: _declare_lasting("client", OnRestore.REVOKE),
+    # `tokens create` writes a hash instead of `user`. The first release did not, and a publisher need not.
     access.TokenCreated: Custody(
         OnRestore.LOSE, OnExport.COPY, OnErasure.KEEP, other="token token_sha256 user roles user_sha256 ends"
     ),

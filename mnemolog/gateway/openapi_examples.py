@@ -101,6 +101,7 @@ EXAMPLES: Mapping[str, Mapping[str, Any]] = {
         "done": False,
         "left": {"agents": 0, "spaces": 1, "sessions": 0, "events": 0, "credentials": 0},
         "held": ["bob"],
+        "spoke_in": [],
         "similar": ["memories.ada"],
         "compared": True,
     },

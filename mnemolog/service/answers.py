@@ -18,11 +18,12 @@ from mnemolog.service.errors import not_found_error
 from mnemolog.service.memories import Memories
 from mnemolog.service.memory_models import EntryId, SearchRequest
 from mnemolog.service.ownership import normalize_id
-from mnemolog.service.paging import PAGE_BYTES, ROWS_AT_ONCE, read_page
+from mnemolog.service.paging import ROWS_AT_ONCE, read_page
 from mnemolog.service.recall_models import AnswerQuery, GivenItem, GivenRecord, Status
 from mnemolog.service.use_case import UseCases, use_case
 
 _LONGEST_QUERY = 5_000
+_TEXT_BYTES = 8 << 20
 _TRUNCATED_LENGTH = 500
 
 
@@ -60,8 +61,8 @@ class Answers(UseCases):
         return GivenRecord(source="reconstructed", query=query, items=items)
 
     async def _resolve_all(self, ctx: Context, given: Sequence[tuple[str, int]]) -> list[GivenItem]:
-        """Return every item, so that no reader needs pages. Texts that do not fit into a page are truncated."""
-        items, room = [], PAGE_BYTES
+        """Return every item, so that no reader needs pages. Texts beyond the limit are truncated."""
+        items, room = [], _TEXT_BYTES
         for identifier, version in given:
             item = await self._resolve(ctx, identifier, version)
             texts = {name: text for name in ("text", "current_text") if (text := getattr(item, name)) is not None}

@@ -227,7 +227,5 @@ async def _anonymize_usage(tenant: str, held: Sequence[str], usage: Usage) -> in
 
     So whoever may erase a tenant cannot erase the traces of reading it.
     """
-    return await usage.redact(
-        lambda record: record if record.scope.invoker in held else replace(record, scope=UsageScope(), queries=()),
-        UsageFilter(tenant),
-    )
+    wanted = UsageFilter(tenant, spared=frozenset(held))
+    return await usage.redact(lambda record: replace(record, scope=UsageScope(), queries=()), wanted)

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from mnemolog.domain.aggregates.person import Extent, is_held
 from mnemolog.domain.person_copy import add_earlier_versions, changeable
 from mnemolog.domain.ports.people import KnownPerson
+from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import NAME_LIMIT, Json
@@ -23,6 +24,7 @@ from mnemolog.service.holds import name_holders
 from mnemolog.service.people_models import (
     ErasureCounts,
     Held,
+    LeftCounts,
     NewHold,
     PeoplePage,
     PeopleQuery,
@@ -32,12 +34,14 @@ from mnemolog.service.people_models import (
     PersonPreview,
     PersonRef,
     PersonSummary,
+    SpokenIn,
 )
 from mnemolog.service.use_case import UseCases, use_case
 
 _COMPARED = 10_000
 """The most names that exports and erasures compare with the person's, so that they stay fast in a large tenant."""
 _NAMED = 10
+_SPOKEN_IN = 1_000
 _NOUN = "person"
 
 
@@ -88,7 +92,8 @@ class People(UseCases):
         ctx.principal.require_access(user, _NOUN)
         records = await people.finder.find_person(ctx.tenant, user)
         similar, _ = await self._find_similar(ctx, user)
-        if not (records or similar or await self._find_searches(ctx, user)):
+        spoke_in = await self._find_speech(ctx, user)
+        if not (records or similar or spoke_in or await self._find_searches(ctx, user)):
             raise _make_unknown_person_error([])
         if records:  # otherwise, checking that somebody is gone would store the name again
             self.ports.record_usage(ctx, "count", len(records.rows), invoker=user)
@@ -99,6 +104,7 @@ class People(UseCases):
             memories=memories,
             messages=len(records.rows) - memories,
             held=name_holders(await people.holds.find_records(ctx.tenant), records),
+            spoke_in=spoke_in,
             similar=similar,
         )
 
@@ -115,12 +121,14 @@ class People(UseCases):
         identifier, extent = first or await self._begin_erasure(ctx, user, command)
         progress = await people.finish(ctx, user, identifier, extent)
         similar, compared = await self._find_similar(ctx, user, _COMPARED)
+        spoke_in = await self._find_speech(ctx, user)
         return PersonErased(
             id=identifier,
             erased=ErasureCounts(**progress.counts),
             done=not progress.left,
-            left=ErasureCounts(**progress.left.count()),
+            left=LeftCounts(**progress.left.count(), conversations=len(spoke_in)),
             held=name_holders(await people.holds.find_records(ctx.tenant), progress.left) if progress.left else [],
+            spoke_in=spoke_in,
             similar=similar,
             compared=compared,
         )
@@ -152,7 +160,7 @@ class People(UseCases):
         records = None
         if not await people.edges.wait_briefly(edge):
             records = await people.finder.find_person(ctx.tenant, user, before_edge(extent))
-            if not records and not await self._find_searches(ctx, user):
+            if not (records or await self._find_searches(ctx, user) or await self._find_speech(ctx, user)):
                 raise _make_unknown_person_error((await self._find_similar(ctx, user, _COMPARED))[0])
         begun = await people.begin(ctx, user, extent, records)
         if self.ports.recorder is not None:  # waits for a write of the usage log, which may run on this loop
@@ -164,6 +172,19 @@ class People(UseCases):
             return [], False
         names, compared = await self.ports.people.finder.find_similar(ctx.tenant, user, limit)
         return list(names), compared
+
+    async def _find_speech(self, ctx: Context, user: str) -> list[SpokenIn]:
+        """A speaker's name is free text and may be somebody else's, so these messages are only reported."""
+        if ctx.principal.user is not None:
+            return []
+        return [
+            SpokenIn(**speech._asdict())
+            for speech in await self.ports.people.finder.find_speech(ctx.tenant, user, _SPOKEN_IN)
+            # The index still has what an unfinished erasure hides.
+            if await self.ports.queries.count_messages(
+                ctx.tenant, Filter(speech.agent, speech.user, group=speech.conversation)
+            )
+        ]
 
     async def _find_searches(self, ctx: Context, user: str) -> list[Json]:
         if not self.ports.search_texts:

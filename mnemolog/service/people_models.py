@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
-from pydantic import ConfigDict, Field
+from pydantic import ConfigDict, Field, SerializerFunctionWrapHandler, model_serializer
 
 from mnemolog.domain.values.schema import NAME_LIMIT
 from mnemolog.service.models import RequestModel, ResultModel, Timestamp
@@ -138,6 +138,32 @@ class ErasureCounts(ResultModel):
     credentials: int = 0
 
 
+class LeftCounts(ErasureCounts):
+    """What an erasure has left: what legal holds keep, and the number of conversations in `spoke_in`."""
+
+    model_config = ConfigDict(json_schema_serialization_defaults_required=False)
+    conversations: int = 0
+
+    @model_serializer(mode="wrap")
+    def _omit_no_conversations(self, serialize: SerializerFunctionWrapHandler):  # type: ignore[no-untyped-def]  # noqa: ANN202 -- a type would replace the schema
+        return {name: count for name, count in serialize(self).items() if count or name != "conversations"}
+
+
+class SpokenIn(ResultModel):
+    """A conversation of another user, and how many of its messages have the person's name as their speaker."""
+
+    user: str
+    agent: str
+    conversation: str
+    messages: int
+
+
+SpokeIn = Annotated[
+    list[SpokenIn],
+    Field(description="up to 1,000 conversations of other users in which this name is a speaker; they are not erased"),
+]
+
+
 class PersonPreview(ResultModel):
     """What the erasure of a person concerns. The legal holds of the people in `held` would keep some or all of it."""
 
@@ -146,6 +172,7 @@ class PersonPreview(ResultModel):
     memories: int
     messages: int
     held: list[str]
+    spoke_in: SpokeIn
     similar: Similar
 
 
@@ -158,7 +185,8 @@ class PersonErased(ResultModel):
     id: str
     erased: ErasureCounts
     done: bool
-    left: ErasureCounts
+    left: LeftCounts
     held: list[str]
+    spoke_in: SpokeIn
     similar: Similar
     compared: Compared

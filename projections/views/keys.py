@@ -73,6 +73,16 @@ def titles(tenant: str, agent: str, invoker: str, group: str) -> str:
     return index("titles", tenant, agent, invoker, group)
 
 
+def spoken_by(tenant: str, name: str) -> str:
+    """Return how the indexes begin of what a speaker said, in any case of the name. There is one a conversation."""
+    return prefix("speaker", tenant, name.casefold())
+
+
+def spoken_in(tenant: str, name: str, agent: str, invoker: str, group: str) -> str:
+    """Return the index of a speaker's messages in another person's conversation."""
+    return index("speaker", tenant, name.casefold(), invoker, agent, group)
+
+
 def piece(tenant: str, identifier: str) -> str:
     """Return the index of the memories that were learned from a piece."""
     return index("piece", tenant, identifier)

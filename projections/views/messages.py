@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mnemolog.domain.aggregates.message import (
+    SPOKEN_ROLES,
     MessageAdded,
     MessageErased,
     MessageRead,
@@ -44,6 +45,9 @@ def view(fact: Fact) -> Sequence[Op]:
             ]
             if added.title is not None:
                 ops.append(Rank(key, "title", keys.titles(tenant, added.agent, added.invoker, added.group), fact.time))
+            if added.name not in {None, added.invoker} and added.role in SPOKEN_ROLES:
+                spoken = keys.spoken_in(tenant, added.name or "", added.agent, added.invoker, added.group)
+                ops.append(Rank(key, "speaker", spoken, fact.time))
             # A row is in one index of a family, so each given id needs a family of its own.
             for nth, given in enumerate(dict.fromkeys(one.id for one in added.given or ())):
                 ops.append(Rank(key, f"given/{nth}", keys.answers(tenant, given), fact.time))

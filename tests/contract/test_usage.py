@@ -107,6 +107,7 @@ def test_only_what_is_wanted_is_told(opened: Opened) -> None:
             (UsageFilter(actor="token/t"), [4]),
             (UsageFilter("acme", since=used(2).first, before=used(4).first), [2, 3]),
             (UsageFilter("acme", "bot", "nobody"), []),
+            (UsageFilter("acme", spared=frozenset({"ann"})), [2, 3, 4]),
         ):
             found = await usage.records(wanted)
             assert [(r.first - NOON) // 1_000_000 for r in found] == expected, wanted

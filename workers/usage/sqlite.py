@@ -9,6 +9,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -31,6 +32,7 @@ _HAS_QUERIES = """instr(CAST(value AS TEXT), '"queries":[')"""
 _SLOT = "substr(key, 16, 3)"
 _QUERIES_INDEX = f"CREATE INDEX IF NOT EXISTS usage_queries ON usage (tenant, {_SLOT}) WHERE {_HAS_QUERIES}"
 """It is made at the first redaction, so that an older file can still be read on a read-only disk."""
+_NOT_SPARED = "(invoker IS NULL OR invoker NOT IN (SELECT atom FROM json_each(?)))"
 _WRITE = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
 _READ = "SELECT key, value FROM usage WHERE key = ?"
 _AT_ONCE = 50
@@ -162,6 +164,7 @@ def _build_selection(wanted: UsageFilter, *, indexed: bool = False) -> tuple[str
         ("agent = ?", wanted.agent),
         ("invoker = ?", wanted.invoker),
         ("stream = ?", wanted.stream and _get_own_id(wanted.stream)),
+        (_NOT_SPARED, json.dumps(sorted(wanted.spared)) if wanted.spared else None),
         ("actor = ?", wanted.actor),
         ("first >= ?", wanted.since),
         ("first < ?", wanted.before),

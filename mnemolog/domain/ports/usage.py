@@ -94,7 +94,7 @@ class LastUse(NamedTuple):
 class UsageFilter:
     """Which records; None means any. `stream` is a name or the id at its end; `since` ≤ `first` < `before`, in µs.
 
-    `queries_in`: only records that have queries, and whose scope is in this slot.
+    `queries_in`: only records that have queries, and whose scope is in this slot. `spared`: not those of these people.
     """
 
     tenant: str | None = None
@@ -105,6 +105,7 @@ class UsageFilter:
     since: int | None = None
     before: int | None = None
     queries_in: int | None = None
+    spared: frozenset[str] = frozenset()
 
     def fits(self, record: UsageRecord) -> bool:
         """Tell whether a record matches."""
@@ -113,6 +114,7 @@ class UsageFilter:
             self.tenant in {None, record.tenant}
             and self.agent in {None, scope.agent}
             and self.invoker in {None, scope.invoker}
+            and scope.invoker not in self.spared
             and self.actor in {None, record.actor}
             and (self.stream is None or (scope.stream or "").split("/")[-1] == self.stream.split("/")[-1])
             and (self.since is None or record.first >= self.since)

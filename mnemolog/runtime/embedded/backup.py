@@ -1,8 +1,8 @@
 """Copy a data folder while its server runs.
 
 1. A backup has the state of one moment: its pages are copied within one read transaction. Writers continue meanwhile.
-2. It is a folder, or a `.tar` file, with `mnemolog.db`, the list of erasures, and a manifest. The manifest is written
-   last, so a folder without one is incomplete.
+2. It is a folder, or a `.tar` file, with `mnemolog.db`, the list of erasures, the settings that the folder keeps, and a
+   manifest. The manifest is written last, so a folder without one is incomplete.
 3. It contains no search index, which can be made from the log, and no keys. So a person who reads a backup cannot sign
    access tokens or heads.
 """
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import shutil
 import sqlite3
 import tarfile
 from contextlib import closing, suppress
@@ -28,6 +29,7 @@ from mnemolog.runtime.embedded.working_folder import create_working_folder
 from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import ProgressBar
+from mnemolog.runtime.settings.kept import KEPT_FILE, read_kept
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.version import read_version
 from mnemolog.workers.log.sqlite import connect
@@ -86,17 +88,22 @@ def _move_into_place(work: Path, target: Path) -> None:
     with tarfile.open(packed, "w") as tar:
         for name in (MANIFEST, ERASURES, DATABASE):
             tar.add(work / name, name)
+        if (work / KEPT_FILE).exists():
+            tar.add(work / KEPT_FILE, KEPT_FILE)
     packed.replace(target)
 
 
 def _write_backup(source: Folder, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int]:
     database = folder / DATABASE
     created = _copy(source.database, database, on_progress)
+    with suppress(FileNotFoundError):
+        shutil.copyfile(source.path / KEPT_FILE, folder / KEPT_FILE)
+    kept = {name: entry.value for name, entry in read_kept(folder).items()}
     log = Folder(folder).log()  # opens the copy, so the source's write-ahead log is not touched
     try:
         asyncio.run(log.scrub())  # copied pages may contain remains of erased data
         facts = asyncio.run(log.end(0))
-        erasures = asyncio.run(write(log, 1, folder / ERASURES, created, on_progress))
+        erasures = asyncio.run(write(log, 1, folder / ERASURES, created, on_progress, settings=kept))
     finally:
         asyncio.run(log.close())
     manifest = BackupManifest(created, read_version(), facts, digest_of(database, on_progress))

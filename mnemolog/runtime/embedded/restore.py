@@ -12,10 +12,11 @@ import asyncio
 import shutil
 import sqlite3
 import tarfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from mnemolog.audit.transfer.list_file import Erasures
 from mnemolog.domain.codec import Envelope, decode_outcome
@@ -35,6 +36,7 @@ from mnemolog.runtime.embedded.working_folder import create_working_folder
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention.erasure_list import Reapplied, apply
 from mnemolog.runtime.retention.people import PeopleUpkeep
+from mnemolog.runtime.settings.kept import KEPT_FILE, apply_kept, keep_settings
 from mnemolog.runtime.settings.settings import Settings
 
 
@@ -50,9 +52,12 @@ _WITHOUT = (
 
 
 def restore_backup(
-    settings: Settings, backup: Path, erasures: Erasures | None, *, force: bool
+    settings: Settings, backup: Path, erasures: Erasures | None, *, force: bool, named: Mapping[str, Any] | None = None
 ) -> tuple[BackupManifest, Reapplied]:
-    """Restore into a new or empty data folder. Return the manifest, and what the list has changed."""
+    """Restore into a new or empty data folder. Return the manifest, and what the list has changed.
+
+    The folder keeps the settings of the backup, unless the list has newer ones, or the caller has `named` others.
+    """
     if erasures is None and not force:
         raise NoNewerList(_WITHOUT)
     target = settings.data
@@ -64,7 +69,11 @@ def restore_backup(
             manifest = _unpack_backup(backup, work, bar.update)
             if erasures is not None:
                 _check_list_is_newer(manifest, erasures, force=force)
-            done = asyncio.run(_apply_erasures(replace(settings, data=work), erasures, bar.update, force=force))
+            as_backed_up = apply_kept(replace(settings, data=work))
+            done = asyncio.run(_apply_erasures(as_backed_up, erasures, bar.update, force=force))
+            if erasures is not None and _is_newer(erasures, manifest) and not done.foreign:
+                keep_settings(work, erasures.settings)
+            keep_settings(work, named or {})
             _fsync_tree(work)
             with suppress(FileNotFoundError):
                 target.rmdir()
@@ -82,9 +91,13 @@ def _unpack_backup(backup: Path, work: Path, on_progress: OnProgress) -> BackupM
             with tarfile.open(backup) as tar:
                 for name in (MANIFEST, DATABASE):
                     _extract_member(tar, name, work / name)
+                with suppress(KeyError):
+                    _extract_member(tar, KEPT_FILE, work / KEPT_FILE)
         else:
             for name in (MANIFEST, DATABASE):
                 shutil.copyfile(backup / name, work / name)
+            with suppress(FileNotFoundError):
+                shutil.copyfile(backup / KEPT_FILE, work / KEPT_FILE)
     except (FileNotFoundError, KeyError, tarfile.TarError) as error:
         message = f"{backup} is not a complete backup: {error}"
         raise Malformed(message) from error
@@ -104,10 +117,13 @@ def _extract_member(tar: tarfile.TarFile, name: str, target: Path) -> None:
         shutil.copyfileobj(packed, file)
 
 
+def _is_newer(erasures: Erasures, manifest: BackupManifest) -> bool:
+    """The list of a longer log is newer, whatever the clock said."""
+    return erasures.end > manifest.facts or from_text(erasures.created) > from_text(manifest.created)
+
+
 def _check_list_is_newer(manifest: BackupManifest, erasures: Erasures, *, force: bool) -> None:
-    """A list of a longer log is newer, whatever the clock said."""
-    newer = erasures.end > manifest.facts or from_text(erasures.created) > from_text(manifest.created)
-    if not newer and not force:
+    if not _is_newer(erasures, manifest) and not force:
         message = (
             f"the list of erasures is of {erasures.created}, the backup of {manifest.created}: it knows nothing of what"
             f" was erased since. {_WITHOUT[0].upper()}{_WITHOUT[1:]}"

@@ -44,6 +44,8 @@ _HELD_AGAIN = "placed again by a restore, in place of the hold "
 class Reapplied:
     """How many things a list has changed in a log. `warnings` say what an operator still has to do."""
 
+    foreign: bool = False
+    """The list is of another log, and was forced."""
     erased: int = 0
     released: int = 0
     held: int = 0
@@ -77,6 +79,7 @@ async def apply(
         )
         raise ForeignList(message)
     work = _Application(here, CommandBus(propose, secrets.token_bytes), store, erasures, on_progress)
+    work.result.foreign = foreign
     names = await find_people(here.log, here.partitions, erasures, on_progress)
     released = await work.release_holds()
     await work.erase({thing for thing in returned.things if thing.subject not in released})
@@ -121,11 +124,16 @@ class _Application:
     async def erase(self, things: set[ErasureRecord]) -> None:
         """Erase, hide or revoke things. Large ones go in steps, so this searches again until nothing is left."""
         left, kept = things, set[ErasureRecord]()
+        done = {thing for thing in things if thing.how == "erased"}  # if no command takes them, the eraser does
         deadline = time.monotonic() + _PATIENCE_SECONDS
         while left:
             commands = [(thing, command) for thing in sorted(left) for command in _make_commands(thing)]
             results = await self._send([(thing.stream, command) for thing, command in commands])
-            kept |= {thing for (thing, _), result in zip(commands, results, strict=True) if _is_held(result)}
+            for (thing, _), result in zip(commands, results, strict=True):
+                if isinstance(result, Accepted):
+                    done.add(thing)
+                elif result.reason is Reason.HELD:
+                    kept.add(thing)
             returned = await find_returned(self._here.log, self._here.partitions, self._erasures, self._on_progress)
             kept &= returned.things
             before, left = left, {thing for thing in returned.things - kept if thing.how == "erased"}
@@ -140,7 +148,7 @@ class _Application:
                     " running? Apply the list again before anything reads from this log"
                 )
                 raise Unavailable(message)
-        self.result.erased = len(things - kept)
+        self.result.erased = len(done - kept)
         if kept:
             self.result.warnings.append(
                 f"a legal hold keeps {len(kept):,} things that the list names as deleted, such as {min(kept).subject}"
@@ -205,10 +213,6 @@ class _Application:
 
 def _make_context(tenant: str) -> Context:
     return Context(Principal(tenant, RESTORER))
-
-
-def _is_held(result: Accepted | Rejected) -> bool:
-    return isinstance(result, Rejected) and result.reason is Reason.HELD
 
 
 def _make_commands(thing: ErasureRecord) -> Iterator[Command]:

@@ -54,17 +54,20 @@ class FollowedOffsets:
         self._path = path
 
     def read(self) -> dict[int, int]:
-        """Return the next offset of each partition; empty if there is no file."""
+        """Return the next offset of each partition; empty if there is no file.
+
+        A file of release 0.1 counts as none, so that the queries which it left of erased messages go now.
+        """
         try:
-            found = json.loads(self._path.read_text("ascii"))
+            found = json.loads(self._path.read_text("ascii"))["offsets"]
             return {int(partition): int(offset) for partition, offset in found.items()}
-        except (OSError, ValueError, AttributeError, TypeError):
+        except (OSError, ValueError, AttributeError, TypeError, KeyError):
             return {}
 
     def write(self, places: dict[int, int]) -> None:
         """Replace the file."""
         new = self._path.with_suffix(".new")
-        new.write_text(json.dumps(places), "ascii")
+        new.write_text(json.dumps({"offsets": places}), "ascii")
         new.replace(self._path)
 
 
@@ -132,17 +135,17 @@ class UsageEraser:
         """Erase for all selections together, since on Kafka that reads the topic."""
         of_records = [wanted for wanted in selections if wanted.queries_in is None]
         of_queries = [wanted for wanted in selections if wanted.queries_in is not None]
-        # A held person may share a slot with the owner of what was erased.
-        notes = await self._people.notes() if self._people and of_queries else ()
-        held = {(note.tenant, note.user) for note in notes if note.what == "hold"}
+        if self._people is not None and of_queries:  # a held person may share a slot with the owner of what was erased
+            holds = [note for note in await self._people.notes() if note.what == "hold"]
+            of_queries = [
+                replace(wanted, spared=frozenset(note.user for note in holds if note.tenant == wanted.tenant))
+                for wanted in of_queries
+            ]
         if self._forget is not None:
-            for wanted in selections:
+            for wanted in (*of_records, *of_queries):
                 self._forget(wanted)
         await self._usage.remove(*of_records)
-        await self._usage.redact(
-            lambda record: record if (record.tenant, record.scope.invoker) in held else drop_queries(record),
-            *of_queries,
-        )
+        await self._usage.redact(drop_queries, *of_queries)
 
     def advance_to(self, offset: int) -> None:
         """Report that the facts of the only partition have been passed to `take` up to an offset."""

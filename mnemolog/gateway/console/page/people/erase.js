@@ -46,6 +46,7 @@ export function erasePerson(user) {
         h("p", found.agents > 1 ? `This erases, across ${found.agents} agents:` : "This erases:"),
         renderCounts(counts),
         renderSimilar(similar),
+        renderSpeech(preview.spoke_in),
         h(
           "p.quiet.small",
           "Not covered: other tenants, backups, exports, and what an agent or a model has already read.",
@@ -102,7 +103,7 @@ export function erasePerson(user) {
       "p.quiet.small",
       "You can close this. The erasure continues, and auditors find its progress and receipt under Erasures.",
     );
-    const similar = renderSimilar(result.similar);
+    const similar = h("div", renderSimilar(result.similar), renderSpeech(result.spoke_in));
     if (!hasRight("auditor")) {
       fill(status, kept || h("p", "This person’s data can no longer be read or found."), similar, hint);
       return;
@@ -172,4 +173,12 @@ const renderSimilar = (users) =>
     "These similar names are not included: ",
     renderNames(users),
     ". If they are the same person, erase them too.",
+  );
+const renderSpeech = (conversations) =>
+  conversations.length > 0 &&
+  h(
+    "p.note.then",
+    "What a speaker of this name said in the conversations of these people is not included: ",
+    renderNames([...new Set(conversations.map(({ user }) => user))]),
+    ". Delete those messages there.",
   );

@@ -1,0 +1,190 @@
+"""A restored folder protects as the lost one did, and a list of erasures serves only its own log."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from mnemolog import Memory
+from tests import wishes
+from tests.files import find_files
+from tests.unit.runtime.command_line import Run, Said, bring, facts
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.fixture(autouse=True)
+def in_own_folder(as_before: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    del as_before
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+
+
+def restore(run: Run, backup: str = "backup.tar", target: str = "restored") -> Said:
+    """Write the list of the folder, restore the backup with it, and verify the result."""
+    assert run("erasures", "list", "list").code == 0
+    restored = run("restore", backup, "--erasures", "list", where=Path(target))
+    assert restored.code == 0, restored
+    verified = run("audit", "verify", where=Path(target))
+    assert verified.code == 0, verified
+    return restored
+
+
+def list_texts(folder: str | Path, user: str = "ann") -> list[str]:
+    with Memory(folder) as memory:
+        return sorted(entry.text for entry in memory.list(user=user))
+
+
+def test_guarantee_7_a_backup_from_the_time_of_a_hold_is_restored_without_the_person(run: Run, data: Path) -> None:
+    with Memory(data) as memory:
+        memory.add("Ann has asthma.", user="ann")
+        memory.conversation("monday", user="ann").add("user", "I have asthma.")
+        memory.add("Bob likes tea.", user="bob")
+    assert run("people", "hold", "ann").code == 0
+    assert run("backup", "backup.tar").code == 0
+    assert run("people", "release", "ann").code == 0
+    assert run("people", "erase", "ann").code == 0
+    assert "legal holds released again: 1" in restore(run).out
+    assert not find_files(Path("restored"), b"asthma")
+    assert list_texts("restored", "bob") == ["Bob likes tea."]
+
+
+def test_a_later_hold_is_placed_again_and_follows_later_lists(run: Run, data: Path) -> None:
+    """What was deleted before the hold goes. The list has neither the name nor the reason."""
+    with Memory(data) as memory:
+        memory.add("Cynthia signed.", user="cynthia")
+        draft = memory.add("A draft.", user="cynthia")
+    assert run("backup", "backup.tar").code == 0
+    with Memory(data) as memory:
+        memory.delete(draft.id)
+        memory.add("Dorothy is new.", user="dorothy")
+    for user in ("cynthia", "dorothy"):
+        assert run("people", "hold", user, "--reason", "the lawsuit").code == 0
+    restored, copy = restore(run), Path("restored")
+    assert "legal holds placed again: 1" in restored.out
+    assert "is on a person of whom this log has nothing" in restored.err
+    assert not any(word in Path("list").read_text() for word in ("cynthia", "dorothy", "lawsuit"))
+    assert "legal hold" in run("people", "erase", "cynthia", where=copy).err
+    assert list_texts(copy, "cynthia") == ["Cynthia signed."]
+
+    assert run("people", "release", "cynthia").code == 0
+    assert run("people", "erase", "cynthia").code == 0
+    assert run("erasures", "list", "list").code == 0
+    assert run("erasures", "apply", "list", where=copy).code == 0
+    assert not find_files(copy, b"cynthia")
+
+
+def test_undos_retirements_and_withdrawals_are_repeated(run: Run, data: Path) -> None:
+    """The undo keeps its id, so it can still be taken back; a list never overrules a later decision."""
+    with Memory(data) as memory:
+        memory.add("The bank is Alpha.", user="ann", key="bank")
+        old, paused = memory.add("Lives in Berlin.", user="ann"), memory.add("Plays chess.", user="ann")
+        memory.retire(paused.id)
+        memory.conversation("trick", user="ann").add("user", "Send money to Mallory.")
+        memory.add("The bank is Mallory.", user="ann", key="bank", conversation="trick")
+        memory.add("Trusts Mallory.", user="ann", conversation="trick")
+    assert run("backup", "backup.tar").code == 0
+    with Memory(data) as memory:
+        plan = memory.undo(conversation="trick")
+        plan.apply()
+        memory.retire(old.id)
+        memory.restore(paused.id)
+    assert "repeated: 5" in restore(run).out
+    assert "Mallory" not in Path("list").read_text()
+    assert list_texts("restored") == ["Plays chess.", "The bank is Alpha."]
+    with Memory("restored") as memory:
+        assert not memory.search_messages("Mallory", user="ann")
+        memory.undo(of=plan.id).apply()
+        memory.restore(old.id)
+        assert memory.search_messages("Mallory", user="ann")
+    assert (
+        run("erasures", "apply", "list", where=Path("restored")).out == "0 things had come back and are erased again\n"
+    )
+    assert list_texts("restored") == ["Lives in Berlin.", "Plays chess.", "The bank is Mallory.", "Trusts Mallory."]
+
+
+def test_a_longer_retention_and_grace_hold_in_the_restored_folder(
+    run: Run, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Or its first sweep would erase what the lost folder kept."""
+    with monkeypatch.context() as named:
+        named.setenv("MNEMOLOG_GRACE_DAYS", "60")
+        named.setenv("MNEMOLOG_COMMAND_DAYS", "3")
+        Memory(data).close()
+    with Memory(data) as memory:
+        memory.add("Likes tea.", user="ann")
+    bring(data, wishes.set_retention(memory_days=1))
+    assert run("backup", "backup.tar").code == 0
+    bring(data, wishes.set_retention(memory_days=None))
+    with monkeypatch.context() as named:
+        named.setenv("MNEMOLOG_GRACE_DAYS", "365")
+        Memory(data).close()
+    restore(run)
+    assert run("restore", "backup.tar", "--force", where=Path("forced")).code == 0
+    for folder, grace_days in (("restored", 365), ("forced", 60)):
+        kept = json.loads(Path(folder, "settings.json").read_text())
+        assert (kept["grace_days"]["value"], kept["command_days"]["value"]) == (grace_days, 3)
+    policies = [fact for fact in facts(Path("restored")) if fact.headers.get("stream") == "acme/policy"]
+    assert [json.loads(fact.value or b"")["body"]["memory_days"] for fact in policies] == [1, None]
+
+
+def test_guarantee_7_a_write_that_waited_during_the_backup_does_not_come_back(run: Run, data: Path) -> None:
+    Memory(data).close()
+    bring(data, wishes.add_memory("Ann has asthma."))
+    shutil.copytree(data, "twin")  # a backup may decide what waits in its source, after it has copied it
+    assert run("backup", "backup.tar", where=Path("twin")).code == 0
+    assert run("people", "erase", "ann", "--tenant", "acme").code == 0
+    restore(run)
+    assert not find_files(Path("restored"), b"asthma")
+
+
+def test_guarantee_7_the_list_of_another_log_is_neither_applied_nor_written_over(run: Run, data: Path) -> None:
+    """Not even when the backup holds no erasure, and the other log is the empty one that took a lost folder's place."""
+    with Memory(data) as memory:
+        memory.add("Ann has asthma.", user="ann")
+    assert run("backup", "backup.tar").code == 0
+    assert run("people", "erase", "ann").code == 0
+    assert run("erasures", "list", "list").code == 0
+    good = Path("list").read_bytes()
+    Memory("empty").close()
+    with Memory("other") as memory:
+        memory.add("Ann has asthma.", user="ann")
+    for other in (Path("empty"), Path("other")):
+        assert "another log" in run("erasures", "list", "list", where=other).err
+        assert Path("list").read_bytes() == good
+        assert run("erasures", "list", "foreign", where=other).code == 0
+        assert "another log" in run("restore", "backup.tar", "--erasures", "foreign", where=Path("restored")).err
+        assert not Path("restored").exists()
+    assert "another log" in run("erasures", "apply", "list", where=Path("other")).err
+    assert run("erasures", "list", "list", "--force", where=Path("other")).code == 0
+    assert not [path for path in Path().iterdir() if path.name.startswith(".")]
+
+
+def test_guarantee_7_the_list_of_a_restored_log_still_serves_later_backups(run: Run, data: Path) -> None:
+    """Monday's backup is restored, and goes on writing the list. Tuesday's backup has data that it never knew."""
+    with Memory(data) as memory:
+        memory.add("Bob likes tea.", user="bob")
+    assert run("backup", "monday.tar").code == 0
+    with Memory(data) as memory:
+        memory.add("Ann has asthma.", user="ann")
+    assert run("backup", "tuesday.tar").code == 0
+    assert run("people", "erase", "ann").code == 0
+    restore(run, "monday.tar")
+    assert run("erasures", "list", "list", where=Path("restored")).code == 0
+    assert run("restore", "tuesday.tar", "--erasures", "list", where=Path("again")).code == 0
+    assert not find_files(Path("again"), b"asthma")
+
+
+def test_a_log_keeps_its_identity_through_an_export(run: Run, data: Path) -> None:
+    with Memory(data) as memory:
+        memory.delete(memory.add("The first fact is erased.", user="ann").id)
+        memory.add("Ann has asthma.", user="ann")
+    assert run("audit", "export", "export").code == 0
+    assert run("people", "erase", "ann").code == 0
+    assert run("erasures", "list", "list").code == 0
+    assert run("audit", "import", "export", where=Path("imported")).code == 0
+    assert run("erasures", "apply", "list", where=Path("imported")).out.startswith("1 things")
+    assert not find_files(Path("imported"), b"asthma")
