@@ -43,7 +43,7 @@ COPY workers workers
 # Once the model is prepared, the downloaded files are not needed any more.
 RUN --mount=type=cache,target=/root/.cache/pip \
     /opt/mnemolog/bin/python -m pip install --constraint constraints.txt --build-constraint constraints.txt \
-        '.[embedded,workers,tracing]' \
+        '.[embedded,workers,tracing,msk]' \
     && /opt/mnemolog/bin/python -m pip check \
     && HF_HOME=/tmp/huggingface /opt/mnemolog/bin/mnemolog models get --models /opt/models \
     && chmod -R a+rX /opt/models \

@@ -56,6 +56,7 @@ class Note(NamedTuple):
     things: tuple[str, ...] = ()
     actor: str | None = None
     extent: Json | None = None
+    backlog: Json | None = None
 
 
 class StorePeople:

@@ -147,7 +147,9 @@ class RecordFinder:
         async for user in self._list_users(tenant, OWNED):
             if user not in seen:
                 seen.add(user)
-                part.owners |= (await self._find_owned(tenant, user, wanted)).owners
+                owned = await self._find_owned(tenant, user, wanted)
+                part.owners |= owned.owners
+                part.rows += owned.rows
             if len(part.owners) >= size:
                 yield part
                 part = Records()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import secrets
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -23,6 +24,7 @@ from mnemolog.runtime.process.server_process import ServerProcess, run
 _WORKERS = 2
 _PARTITIONS = 4
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
+_KAFKA_PORT = 9092
 _SHORTLY = 0.05
 _MNEMOLOG = [sys.executable, "-m", "mnemolog.runtime.cli"]
 
@@ -31,7 +33,7 @@ _MNEMOLOG = [sys.executable, "-m", "mnemolog.runtime.cli"]
 def stack(folder: Path, port: int) -> Iterator[ServerProcess]:
     """Start everything, and stop it in reverse order. `folder` contains logs and data. Raises CannotStart."""
     with ExitStack() as stopping:
-        broker = Broker(folder / "kafka")
+        broker = Broker(folder / "kafka", port=_choose_kafka_port() if port else 0)
         (folder / "kafka").mkdir(parents=True, exist_ok=True)
         stopping.callback(broker.stop)  # registered first, so that an interruption leaves no process behind
         broker.start()
@@ -52,6 +54,15 @@ def stack(folder: Path, port: int) -> Iterator[ServerProcess]:
         server = ServerProcess(folder / "gateway", port=port)
         stopping.callback(server.stop)
         yield server.wait_ready()
+
+
+def _choose_kafka_port() -> int:
+    """Return the port of the manual's examples, or 0 for any if that is in use."""
+    try:
+        socket.create_server(("127.0.0.1", _KAFKA_PORT)).close()
+    except OSError:
+        return 0
+    return _KAFKA_PORT
 
 
 def _worker(folder: Path, number: int) -> subprocess.Popen[bytes]:

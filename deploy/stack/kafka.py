@@ -72,7 +72,7 @@ class CannotStart(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Users with their passwords, for PLAIN and SCRAM. Files are PEM; `ca` signs the clients' certificates."""
+    """Users with their passwords; OAUTHBEARER needs none. Files are PEM; `ca` signs the clients' certificates."""
 
     certificate: Path
     """A file with the broker's certificates and their key."""
@@ -90,12 +90,16 @@ class Login:
         return {
             "inter.broker.listener.name": "SASL_SSL",
             "sasl.mechanism.inter.broker.protocol": "PLAIN",
-            "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+            "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER",
             "listener.name.sasl_ssl.plain.sasl.jaas.config": (
                 f'{module}.plain.PlainLoginModule required username="{name}" password="{password}" {users};'
             ),
             "listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config": scram,
             "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": scram,
+            # Kafka's default validator takes unsigned tokens, and checks their subject and times.
+            "listener.name.sasl_ssl.oauthbearer.sasl.jaas.config": (
+                f'{module}.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="{name}";'
+            ),
             "ssl.keystore.type": "PEM",
             "ssl.keystore.location": str(self.certificate),
             "ssl.truststore.type": "PEM",

@@ -42,7 +42,7 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
         names = escape_controls(", ".join(last.held))
         sys.stderr.write(f"not all: the legal hold of {names} keeps the rest; run this again when it is released\n")
     elif not last.done:
-        sys.stderr.write("not erased: the sequencers or projectors are behind; run this again\n")
+        sys.stderr.write("not all: the routers, sequencers or projectors are behind; run this again\n")
     return 0 if last.done else 1
 
 

@@ -19,7 +19,7 @@ from mnemolog.domain.ports.usage import UsageScope
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.runtime.data_folder import require_folder
 from mnemolog.runtime.operator_reads import record_reads
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.sqlite import SqliteLog
 
 _POLL = 0.2
@@ -29,6 +29,9 @@ _WIDTH = 160
 
 async def show(settings: Settings, stream: str | None, *, last: int, follow: bool, as_json: bool) -> int:
     """Print facts, oldest first; with `follow`, continue until interrupted. Raises Unavailable."""
+    if settings.runtime == "kafka":
+        message = "`log show` reads a data folder; on Kafka use `mnemolog audit show` or `mnemolog outcomes tail`"
+        raise BadConfiguration(message)
     log = require_folder(settings).log()
     seen: Counter[str] = Counter()
     try:

@@ -93,6 +93,9 @@ async def _erase(settings: Settings, ctx: Context, who: PersonRef, options: argp
         _put(None, f"erased: {_describe_counts(counts)} (erasure {result.id})")
     _warn_of_similar(result.similar, "erased", compared=result.compared)
     _warn_of_speech(result.spoke_in, "erased")
+    if not result.done and not any(result.left.model_dump(exclude={"conversations"}).values()):
+        sys.stderr.write("not all: the erasure goes on when the inbox has caught up. There is no receipt before.\n")
+        return 1
     if not result.done:
         kept = _describe_counts(result.left.model_dump(exclude={"conversations"}))
         sys.stderr.write(

@@ -227,7 +227,7 @@ def _create_publisher(settings: Settings, options: argparse.Namespace) -> Publis
     actor = actor or _ACTOR
     servers = options.to or (settings.kafka if settings.runtime == "kafka" else "")
     if servers:
-        prefix, security = settings.topic_prefix, kafka_options(settings)
+        prefix, security = settings.topic_prefix, kafka_options(settings, blocking=True)
         signing = signer or Signatory(settings).signer(tenant, actor)
         return Publisher(servers, tenant=tenant, actor=actor, topic_prefix=prefix, signing=signing, **security)
 

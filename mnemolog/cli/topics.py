@@ -4,7 +4,7 @@
 2. `check` compares the number of partitions and all declared settings with the effective ones, including defaults.
 3. A managed service may not allow us to choose a setting. `--accept` names it: then it is not requested, and a
    difference is reported, but is no error unless records could be lost.
-4. All topics have the same number of partitions, because related records have the same partition number in each.
+4. All topics but the inbox have the same number of partitions, because related records share a partition number.
 
 `mnemolog topics repartition`: copy the log to new topics with another number of partitions (docs/growing.md).
 `mnemolog topics dead-letters`: print which records were refused, and why.
@@ -183,7 +183,7 @@ def repartition(settings: Settings, options: argparse.Namespace) -> int:
     if old.prefix == new.prefix:
         message = "--to-prefix must be another prefix than MNEMOLOG_TOPIC_PREFIX: the old topics stay as they are"
         raise BadConfiguration(message)
-    made = argparse.Namespace(verb="create", json=False, replication=options.replication, min_insync=options.min_insync)
+    made = argparse.Namespace(**vars(options) | {"verb": "create", "json": False})
     if asyncio.run(run(fresh, made, lambda _: None)):
         message = f"there are topics under {new.prefix} already, with other settings: see mnemolog topics check"
         raise Unavailable(message)
@@ -257,7 +257,7 @@ def add_topics(parser: argparse.ArgumentParser) -> None:
         command.add_argument(
             "--min-insync", type=int, default=0, metavar="N", help="replicas that a write waits for; production: 2"
         )
-    for command in (create, check):
+    for command in (create, check, move):
         command.add_argument(
             "--accept",
             action="append",

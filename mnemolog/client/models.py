@@ -232,7 +232,12 @@ def forgotten(said: Mapping[str, Any]) -> Forgotten:
         message = "erasure %s has left what a speaker of this name said in others' conversations (%d); see spoke_in"
         logging.getLogger(__name__).warning(message, result.id, len(result.spoke_in))
     if not result.done:
-        logging.getLogger(__name__).warning("erasure %s is not complete: a legal hold keeps %s", result.id, result.left)
+        why = (
+            f"a legal hold keeps {result.left}"
+            if result.left.keys() - {"conversations"}
+            else "it goes on when Kafka's inbox has caught up"
+        )
+        logging.getLogger(__name__).warning("erasure %s is not complete: %s", result.id, why)
     return result
 
 

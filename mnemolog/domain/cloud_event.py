@@ -43,7 +43,7 @@ class CommandEvent(BaseModel):
     id: str = Field(min_length=1, max_length=ID_LIMIT, description="the idempotency key of this command")
     type: str = Field(description="a command's type, such as memory.add-memory.v1")
     source: str = Field(min_length=1, description="who sends it; not kept over HTTP, the actor on the inbox")
-    datacontenttype: Literal["application/json"] = "application/json"
+    datacontenttype: str = Field(default="application/json", pattern=r"(?i)^application/json\s*(;.*)?$")
     tenant: str | None = Field(
         default=None, max_length=TENANT_LIMIT, description="over HTTP the credential's; required on the inbox"
     )

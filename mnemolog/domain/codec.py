@@ -144,6 +144,8 @@ def explain(error: ValidationError, *, named: bool = False) -> str:
         return f"{where}: {first['msg']}"
     if first["type"] == "extra_forbidden":
         steps = steps[:-1]
+    elif steps[-1:] == ("[key]",) and not named:  # The step before it is the caller's key.
+        steps = steps[:-2]
     where = ".".join(str(step) for step in steps if step != "parts")
     return f"{where}: {first['msg']}" if where else first["msg"]
 

@@ -131,7 +131,7 @@ CUSTODY: dict[type[Payload], Custody] = {
     access.KeyRevoked: _declare_lasting("key", OnRestore.REVOKE),
     owner.OwnerErased: Custody(OnRestore.ERASE, OnExport.OMIT, OnErasure.REMOVE, "agent invoker", "below"),
     owner.OwnerClosed: _declare_lasting("took ended", OnRestore.ERASE),
-    person.PersonErasing: Custody(OnRestore.WARN, OnExport.OMIT, OnErasure.REMOVE, "user", "things extent"),
+    person.PersonErasing: Custody(OnRestore.WARN, OnExport.OMIT, OnErasure.REMOVE, "user backlog", "things extent"),
     person.PersonHeld: _declare_content("user reason agents", restore=OnRestore.HOLD),
     person.PersonErased: _declare_lasting("took ended ends things extent", OnRestore.ERASE),
 }

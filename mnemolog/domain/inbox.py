@@ -1,14 +1,19 @@
-"""Turn a record of the inbox into a command. Its value is the CloudEvent that HTTP takes; its key means nothing here.
+"""Turn a record of the inbox into a command. It is the CloudEvent that HTTP takes; its key means nothing here.
 
 1. There is no credential, so the event names its `tenant`, and its `source` is the actor.
 2. The command's id is made from tenant, source and id, so a repeated event counts once.
 3. A signature is checked as on the command topic, at the time at which the broker took the record.
 4. The reason of a refusal quotes nothing of the record: dead letters outlive an erasure.
+5. The event is in structured or in binary mode of CloudEvents' Kafka binding, with or without a registry's prefix.
 """
 
 from __future__ import annotations
 
+import base64
+import codecs
 import re
+from contextlib import suppress
+from typing import Any
 
 from mnemolog.domain import cloud_event
 from mnemolog.domain.codec import Envelope, check_header_names, trace_of
@@ -25,7 +30,12 @@ from mnemolog.domain.values.topics import INBOX
 
 ORIGIN = "inbox"
 """The header of a forwarded command that says where it came from: `partition@offset`."""
-_ORIGIN = re.compile(r"([0-9]{1,4})@([0-9]{1,19})")
+_ORIGIN = re.compile(r"([0-9]{1,6})@([0-9]{1,19})")
+_CHARSET = re.compile(r';\s{0,9}charset="?([\w-]{1,20})', re.IGNORECASE | re.ASCII)
+_CHARSETS = frozenset({"utf-8", "utf-16", "utf-16-be", "utf-16-le", "ascii", "iso8859-1", "iso8859-15", "cp1252"})
+_REGISTRY_PREFIX = re.compile(rb"\x00.{4}(?=\s*\{)|\x00.{8}(?=\s*\{)", re.DOTALL)
+"""A zero byte and the id of a schema, in 4 bytes as Confluent's serializers write it, or in 8 as Apicurio's may."""
+_ATTRIBUTES = ("specversion", "id", "type", "source", "tenant", "traceparent")
 TOO_LARGE = Rejected(Reason.TOO_LARGE, f"the command is longer than {COMMAND_LIMIT} bytes; send less at once")
 
 
@@ -35,7 +45,7 @@ def admit_record(record: CommandRecord, secret: bytes, rules: Rules) -> Envelope
         return TOO_LARGE
     try:
         check_header_names(record)
-        tenant, event, command = _parse_event(record.value or b"")
+        tenant, event, command = _parse_event(record)
     except Malformed as error:
         return Rejected(Reason.MALFORMED, str(error))
     if command.SENDER != "agent":
@@ -63,15 +73,44 @@ def make_dead_letter(partition: int, offset: int, refusal: Rejected) -> DeadLett
     return DeadLetter(f"{INBOX}@{partition}@{offset}", f"{refusal.reason}: {refusal.detail}")
 
 
-def _parse_event(value: bytes) -> tuple[str, cloud_event.CommandEvent, Command]:
+def _decode_json(value: bytes, content_type: str) -> Any:
+    """Return the JSON of a value, or None. Raises Malformed for a charset that is not supported."""
+    named = _CHARSET.search(content_type)
     try:
-        document = canonical_json.loads(value)
-    except ValueError:
-        document = None
-    if not isinstance(document, dict) or "specversion" not in document:
-        detail = "the value must be one CloudEvent in JSON (UTF-8), with specversion, id, type, source, tenant and data"
+        charset = codecs.lookup(named[1] if named else "utf-8").name
+    except LookupError:
+        charset = ""
+    if charset not in _CHARSETS:
+        detail = "content-type: its charset is not supported; send UTF-8"
         raise Malformed(detail)
-    event, command = cloud_event.read(document, named=False)
+    if not charset.startswith("utf-16") and (prefix := _REGISTRY_PREFIX.match(value)):
+        value = value[prefix.end() :]
+    try:
+        return canonical_json.loads(value.decode(charset).removeprefix("\ufeff").encode())
+    except ValueError:
+        return None
+
+
+def _assemble_event(record: CommandRecord) -> dict[str, Any]:
+    """Return the event of a record as it is in structured mode. Raises Malformed."""
+    headers = {name.lower(): text for name, text in record.headers.items()}
+    document = _decode_json(record.value or b"", headers.get("content-type", ""))
+    if isinstance(document, dict) and "specversion" in document:
+        if "data" not in document and isinstance(encoded := document.get("data_base64"), str):
+            with suppress(ValueError):  # Then `data` is reported as missing.
+                document["data"] = _decode_json(base64.b64decode(encoded), str(document.get("datacontenttype")))
+        return document
+    if isinstance(document, dict) and "ce_specversion" in headers:
+        return {name: headers[f"ce_{name}"] for name in _ATTRIBUTES if f"ce_{name}" in headers} | {"data": document}
+    detail = (
+        "the value must be one CloudEvent in JSON (UTF-8), with specversion, id, type, source, tenant and data;"
+        " or only its data, with the others in the headers ce_specversion, ce_id and so on"
+    )
+    raise Malformed(detail)
+
+
+def _parse_event(record: CommandRecord) -> tuple[str, cloud_event.CommandEvent, Command]:
+    event, command = cloud_event.read(_assemble_event(record), named=False)
     tenant = event.tenant or ""
     for name, text in (("tenant", tenant), ("id", event.id), ("source", event.source)):
         if not text.strip():

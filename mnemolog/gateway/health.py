@@ -18,7 +18,7 @@ from mnemolog.gateway.call import Call
 from mnemolog.gateway.console import files
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.errors import Failure
-from mnemolog.service.ports import WRITES
+from mnemolog.service.health import WRITES
 
 _TEXT = "text/plain; version=0.0.4; charset=utf-8"
 CLOSED = {

@@ -67,7 +67,7 @@ def build_services(backend: Backend) -> Services:
         clock=now,
         entropy=secrets.token_bytes,
         recorder=backend.recorder,
-        people=ErasablePeople(bus, store, partitions),
+        people=ErasablePeople(bus, store, partitions, deployment.inbox),
         due=due,
         rules=settings.rules,
         sweeps=DeploymentSweeps(settings, deployment, due, backend.propose),

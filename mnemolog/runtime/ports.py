@@ -17,6 +17,7 @@ from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
+from mnemolog.service.backlog import Inbox
 
 
 class PartitionOutcome(NamedTuple):
@@ -84,6 +85,11 @@ class Deployment(Protocol):
 
     def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:
         """Yield the newest outcomes, then new ones as they come, until it is closed. Raises Unavailable."""
+        ...
+
+    @property
+    def inbox(self) -> Inbox | None:
+        """The topic that takes events under any key; a folder has none."""
         ...
 
     async def command_ends(self) -> Sequence[int]:

@@ -34,13 +34,13 @@ from mnemolog.service.holds import name_holders
 from mnemolog.service.models import RequestModel, ResultModel, Timestamp
 from mnemolog.service.ownership import delete_owned, normalize_id, require_owner
 from mnemolog.service.people_models import ErasureCounts
+from mnemolog.service.person_erasure import NOBODY
 from mnemolog.service.use_case import UseCases, use_case
 
 _PLURALS = {"memory": "memories", "message": "messages", "session": "sessions", "space": "spaces"}
 _AT_ONCE = 20
 _POLL = 0.05
 _PROBE_EVERY = 20
-_NOBODY = "(the whole tenant)"
 
 
 class ErasureRequest(RequestModel):
@@ -118,8 +118,10 @@ class Erasures(UseCases):
             case "tenant":
                 return await self._erase_tenant(ctx, time.monotonic() + seconds)
             case "owner":
-                await self.ports.command_ends()  # what waits in the inbox must come first
                 owner = Owner(agent=request.agent or "", invoker=request.invoker or "")
+                await self.ports.people.record_backlog(
+                    ctx, self.ports.command_ends, user=owner.invoker, agent=owner.agent
+                )
                 accepted = await self.ports.bus.send(ctx, EraseOwner(target=owner), "owner")
                 return Erasure(kind="owner", id=own_id(accepted.facts[0].stream))
             case kind:
@@ -156,6 +158,7 @@ class Erasures(UseCases):
             fields = {"kind": "tenant", "id": ctx.tenant, "done": "reason" not in more, **counts, **more}
             return Erasure.model_validate(fields)
 
+        waits_for_inbox = await people.record_backlog(ctx, self.ports.command_ends)
         extent = await self._find_tenant_edge(ctx)
         if await people.edges.wait_briefly(extent.edge) and await people.edges.wait(ctx, extent.edge):
             return report(reason="lag")
@@ -178,7 +181,7 @@ class Erasures(UseCases):
             await asyncio.to_thread(self.ports.recorder.anonymize, ctx.tenant, held)
         counts["usage_logs"] = await self.ports.use_usage_log(partial(_anonymize_usage, ctx.tenant, list(held)))
         if not left:
-            return report()
+            return report(reason="lag") if waits_for_inbox else report()
         names = [user for user in name_holders(held, left) if ctx.principal.sees(user)]
         return report(reason="hold", left=left.count(), held=names)
 
@@ -191,7 +194,7 @@ class Erasures(UseCases):
         first = await people.finder.find_request(ctx.tenant, command)
         if first is None:
             extent = Extent(edge=await people.edges.take(self.ports.command_ends), request=command, tenant=True)
-            first = await people.begin(ctx, _NOBODY, extent, None)
+            first = await people.begin(ctx, NOBODY, extent, None)
         return first[1]
 
 

@@ -9,6 +9,9 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import to_text
 from mnemolog.service.use_case import UseCases
 
+WRITES = "writes"
+"""The part whose failure leaves a server ready: all servers share the log, and each can still answer reads."""
+
 
 class Health(UseCases):
     """Whether calls can be answered, and how far reads have come."""

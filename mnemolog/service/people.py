@@ -125,7 +125,7 @@ class People(UseCases):
         return PersonErased(
             id=identifier,
             erased=ErasureCounts(**progress.counts),
-            done=not progress.left,
+            done=not (progress.left or progress.waits_for_inbox),
             left=LeftCounts(**progress.left.count(), conversations=len(spoke_in)),
             held=name_holders(await people.holds.find_records(ctx.tenant), progress.left) if progress.left else [],
             spoke_in=spoke_in,
@@ -153,6 +153,7 @@ class People(UseCases):
 
     async def _begin_erasure(self, ctx: Context, user: str, command: str | None) -> tuple[str, Extent]:
         people = self.ports.people
+        backlog = await people.backlogs.take(user=user)
         edge = await people.edges.take(self.ports.command_ends)
         extent = Extent(edge=edge, request=command) if command else Extent(edge=edge)
         if await people.holds.find(ctx.tenant, user):
@@ -160,9 +161,9 @@ class People(UseCases):
         records = None
         if not await people.edges.wait_briefly(edge):
             records = await people.finder.find_person(ctx.tenant, user, before_edge(extent))
-            if not (records or await self._find_searches(ctx, user) or await self._find_speech(ctx, user)):
+            if not (records or backlog or await self._find_searches(ctx, user) or await self._find_speech(ctx, user)):
                 raise _make_unknown_person_error((await self._find_similar(ctx, user, _COMPARED))[0])
-        begun = await people.begin(ctx, user, extent, records)
+        begun = await people.begin(ctx, user, extent, records, backlog)
         if self.ports.recorder is not None:  # waits for a write of the usage log, which may run on this loop
             await asyncio.to_thread(self.ports.recorder.forget, UsageFilter(ctx.tenant, invoker=user))
         return begun

@@ -179,6 +179,7 @@ class PersonPreview(ResultModel):
 class PersonErased(ResultModel):
     """What an erasure has hidden. If it is not `done`, the legal holds of `held` keep what is `left` until they end.
 
+    Without `held`, Kafka's inbox still has records from before; the person's are erased as soon as they arrive.
     `/audit/erasures/{id}` tells when the bytes are gone.
     """
 

@@ -4,19 +4,29 @@
 2. Once the views have passed the edge, all that lies before it is hidden; the eraser then removes the facts.
 3. Each command names ids, or the ordinal at which it stops. So a late or repeated one never takes newer data.
 4. Closing the note erases the person's name. While a legal hold keeps something, the note stays open.
+5. It also stays open until what waited in the inbox has arrived and is erased, too (see `backlog`).
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypeVar
 
 from mnemolog.domain.aggregates.access import RevokeToken, TokenTarget
 from mnemolog.domain.aggregates.maintenance import Hide, HideTarget
 from mnemolog.domain.aggregates.memory import Owner
-from mnemolog.domain.aggregates.person import THINGS, ClosePerson, ErasePerson, Extent, PersonNote, PersonTarget, Things
+from mnemolog.domain.aggregates.person import (
+    THINGS,
+    Backlog,
+    ClosePerson,
+    ErasePerson,
+    Extent,
+    PersonNote,
+    PersonTarget,
+    Things,
+)
 from mnemolog.domain.aggregates.session import entry
 from mnemolog.domain.erasure.owner import Bound, EraseOwner
 from mnemolog.domain.erasure.ranges import Erase, EraseRange, EraseTarget, ThingTarget
@@ -24,44 +34,55 @@ from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
-from mnemolog.domain.values.schema import Command, dump_given
-from mnemolog.domain.values.streams import own_id
+from mnemolog.domain.values.schema import Command, dump_given, nonempty
+from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.projections.people import Note, StorePeople
 from mnemolog.projections.person_records import EventRef, RecordFinder, Records, before_edge
+from mnemolog.service.backlog import Backlogs, Inbox
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context, Principal
-from mnemolog.service.edge import Edges
+from mnemolog.service.edge import CommandEnds, Edges
 from mnemolog.service.errors import Failure, ServiceError, rejection_error
 from mnemolog.service.holds import ACTOR, Holds, name_holders
 
 _Key = TypeVar("_Key")
+NOBODY = "(the whole tenant)"
+"""The user of a note that is not about a person."""
 
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How much of each kind an erasure has hidden, and what legal holds keep."""
+    """How much of each kind an erasure has hidden, what legal holds keep, and whether the inbox may bring more."""
 
     counts: Mapping[Any, int]
     left: Records = field(default_factory=Records)
+    waits_for_inbox: bool = False
 
 
 class ErasablePeople:
     """The erasures of people in a deployment."""
 
-    def __init__(self, bus: CommandBus, store: Store, partitions: int = 1) -> None:
+    def __init__(self, bus: CommandBus, store: Store, partitions: int = 1, inbox: Inbox | None = None) -> None:
         self.views, self.finder = StorePeople(store, partitions), RecordFinder(store, partitions)
         self.edges, self.holds = Edges(bus, store, partitions), Holds(bus, store, partitions)
+        self.backlogs = Backlogs(inbox, self.edges, self.finder, partitions)
         self._bus = bus
+        self._inbox = inbox
         self._blocked: dict[str, frozenset[str]] = {}
         """The erasures that holds have stopped, with the holds of that time."""
 
-    async def begin(self, ctx: Context, user: str, extent: Extent, records: Records | None) -> tuple[str, Extent]:
+    async def begin(
+        self, ctx: Context, user: str, extent: Extent, records: Records | None, backlog: Backlog | None = None
+    ) -> tuple[str, Extent]:
         """Record an erasure; return its id and extent. `records` is None if the views have not passed the edge."""
         things = []
         if records is not None:
-            found = {"slots": sorted(records.find_slots(ctx.tenant)), "counts": records.count()}
+            found: dict[str, Any] = {"counts": records.count()}
+            if backlog is None:  # A backlog may bring data to any slot.
+                found["slots"] = sorted(records.find_slots(ctx.tenant))
             extent, things = Extent(**dump_given(extent) | found), _shorten(records.list_things(ctx.tenant))
-        command = ErasePerson(target=PersonTarget(user=user), parts=(Things(things=things, extent=extent),))
+        part = Things(things=things, extent=extent, **nonempty(backlog=backlog))
+        command = ErasePerson(target=PersonTarget(user=user), parts=(part,))
         envelope = self._bus.make_envelope(ctx, extent.request or self._bus.make_id(ctx), command)
         (result,) = await self._bus.send_envelopes(ctx, [envelope])
         if extent.request and (first := await self.finder.find_request(ctx.tenant, extent.request)):
@@ -69,6 +90,22 @@ class ErasablePeople:
         if isinstance(result, Rejected):
             raise rejection_error(result)
         return own_id(result.facts[0].stream), extent
+
+    async def record_backlog(self, ctx: Context, command_ends: CommandEnds, **names: str) -> bool:
+        """Have what waits in the inbox erased when it arrives: that of a tenant, or what `names` select in a `Backlog`.
+
+        Return whether something still waits. A repeated call spares what was published after the first.
+        """
+        if self._inbox is None:
+            return False
+        request = None if ctx.idempotency_key is None else self._bus.make_id(ctx, "backlog")
+        if request and (first := await self.finder.find_request(ctx.tenant, request)):
+            return any(note.id == first[0] for note in await self.views.notes(ctx.tenant, NOBODY))
+        backlog = await self.backlogs.take(**names)
+        if backlog is not None:
+            extent = Extent(edge=await self.edges.take(command_ends), tenant=True, **nonempty(request=request))
+            await self.begin(Context(ctx.principal), NOBODY, extent, None, backlog)
+        return backlog is not None
 
     async def finish(self, ctx: Context, user: str, identifier: str, extent: Extent) -> Progress:
         """Carry out a recorded erasure, unless it has ended. Raises ServiceError if the views stay behind its edge."""
@@ -89,6 +126,8 @@ class ErasablePeople:
     async def resume(self, tenant: str | None = None, *, before: int | None = None, probe: bool = True) -> None:
         """Go on with open erasures. Those recorded since `before` (µs) are left to the calls that work on them.
 
+        No call waits for a backlog, so an erasure whose backlog has arrived is always resumed.
+
         An idle partition passes an edge behind a transaction's marker only with `probe`, which waits if it is down.
         """
         notes = await self.views.notes(tenant)
@@ -96,7 +135,10 @@ class ErasablePeople:
         self._blocked = {note: then for note, then in self._blocked.items() if then == holds}
         down = set[int]()
         for note in notes:
-            if note.what == "hold" or note.id in self._blocked or (before is not None and note.created >= before):
+            if note.what == "hold" or note.id in self._blocked:
+                continue
+            is_recent = before is not None and note.created >= before
+            if is_recent and (note.backlog is None or await self.backlogs.is_waiting(note)):
                 continue
             ctx = Context(Principal(note.tenant, note.actor or ACTOR))
             if note.extent and (lagging := await self.edges.find_lagging(note.extent["edge"])):
@@ -110,6 +152,8 @@ class ErasablePeople:
     async def explain_delay(self, note: Note) -> Literal["lag", "hold"] | None:
         """Return what an open erasure waits for; None if it is at work, or about to be resumed."""
         if note.extent and await self.edges.find_lagging(note.extent["edge"]):
+            return "lag"
+        if await self.backlogs.is_waiting(note):
             return "lag"
         held = await self.holds.find_records(note.tenant)
         return "hold" if held and name_holders(held, await self._find_records(note)) else None
@@ -143,11 +187,29 @@ class ErasablePeople:
         counts |= Counter[Any](extent.counts if extent else {})
         if left := await self.hide(ctx, records):
             return Progress(counts - Counter(left.count()), left)
-        listed: dict[str, Any] = {"things": _shorten(dict.fromkeys([*note.things, *records.list_things(ctx.tenant)]))}
+        if not await self.backlogs.has_arrived(ctx, note):
+            return Progress(counts, waits_for_inbox=True)
+        things = [*note.things, *records.list_things(ctx.tenant)]
+        async for late in self.backlogs.find_records(note):
+            left.merge(await self._hide_late(ctx, late))
+            counts |= Counter(late.count())
+            things += late.list_things(ctx.tenant)
+        if left:
+            return Progress(counts, left)
+        listed: dict[str, Any] = {"things": _shorten(dict.fromkeys(things))}
         if extent:
             listed["extent"] = extent.model_dump(exclude_defaults=True) | {"counts": dict(counts)}
         await self._send(ctx, {note.id: ClosePerson(target=PersonNote(id=note.id), parts=(Things(**listed),))})
         return Progress(counts)
+
+    async def _hide_late(self, ctx: Context, records: Records) -> Records:
+        """Hide what a backlog has made. Its owners may have newer data, so their rows are erased one by one."""
+        await self.holds.extend(ctx.tenant)
+        left = await self.hide(ctx, replace(records, owners={}))
+        rows = {row: _erase("memory" if kind_of(row) == "memory" else "message", own_id(row)) for row in records.rows}
+        if await self._send(ctx, rows):
+            left.owners = records.owners
+        return left
 
     async def _find_records(self, note: Note) -> Records:
         if note.what == "tenant":
@@ -182,7 +244,7 @@ def _erase_owner(agent: str, user: str, below: int) -> EraseOwner:
     return EraseOwner(target=Owner(agent=agent, invoker=user), parts=(Bound(below=below),))
 
 
-def _erase(kind: Literal["space", "session"], identifier: str) -> Erase:
+def _erase(kind: Literal["space", "session", "memory", "message"], identifier: str) -> Erase:
     return Erase(target=ThingTarget(kind=kind, id=identifier))
 
 

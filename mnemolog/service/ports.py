@@ -27,8 +27,6 @@ from mnemolog.service.read_counter import Recorder
 
 Readiness = Callable[[], Awaitable[Mapping[str, str]]]
 """Returns a reason for each part that does not work yet; empty if all do."""
-WRITES = "writes"
-"""The part whose failure leaves a server ready: all servers share the log, and each can still answer reads."""
 ReadIntegrity = Callable[[], Awaitable[Integrity | None]]
 """Returns the result of the last comparison of log and views, or None if they are not compared."""
 GrantKey = Callable[[str, str, str, str], tuple[str, str]]

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from aiokafka import TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.errors import KafkaError
 from aiokafka.structs import OffsetAndMetadata
@@ -14,6 +13,7 @@ from aiokafka.structs import OffsetAndMetadata
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import INBOX
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_expiry import fetch_ranges
 
 GROUP = "inbox"
 """It has no members, so that a commit never fails because the routers' own group is rebalancing."""
@@ -39,36 +39,35 @@ async def forwarded_offsets(cluster: Cluster) -> dict[int, int]:
     return {partition: commit.offset for partition, commit in (await fetch_commits(cluster)).items()}
 
 
-async def wait_forwarded(cluster: Cluster, seconds: float) -> None:
-    """Wait until all that the inbox holds now is forwarded or refused. Raises Unavailable after `seconds`."""
-    deadline = asyncio.get_running_loop().time() + seconds
+async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]:
+    """Wait at most `seconds` for the routers to pass what the inbox holds now; return what is left, by partition.
+
+    Acknowledged records count even if they lie behind an open transaction. Raises Unavailable.
+    """
     async with _open_admin(cluster) as admin:
         if cluster.topic(INBOX) not in await admin.list_topics():
-            return
-        ends = await _fetch_ends(cluster)
-        while ends:
-            commits = await _fetch_commits(cluster, admin)
-            ends = {p: end for p, end in ends.items() if p not in commits or commits[p].offset < end}
-            if not ends:
-                return
-            if asyncio.get_running_loop().time() > deadline:
-                message = (
-                    f"{cluster.topic(INBOX)} has records that are not forwarded yet, in partitions {sorted(ends)};"
-                    " does `mnemolog worker router` run?"
-                )
-                raise Unavailable(message)
+            return {}
+        waiting = {number: kept for number, kept in enumerate(await fetch_ranges(cluster, INBOX)) if kept}
+        deadline = asyncio.get_running_loop().time() + seconds
+        while waiting:
+            for number, commit in (await _fetch_commits(cluster, admin)).items():
+                if number in waiting:
+                    waiting[number] = range(commit.offset, waiting[number].stop)
+            waiting = {number: offsets for number, offsets in waiting.items() if offsets}
+            if not waiting or asyncio.get_running_loop().time() > deadline:
+                break
             await asyncio.sleep(_PAUSE)
+    return waiting
 
 
-async def _fetch_ends(cluster: Cluster) -> dict[int, int]:
-    """Return the ends of the partitions that are not empty. Acknowledged records may lie behind an open transaction."""
-    partitions = [TopicPartition(cluster.topic(INBOX), number) for number in range(cluster.partitions)]
-    consumer = await cluster.start_client(cluster.consumer(isolation="read_uncommitted"))
-    try:
-        ends, starts = await consumer.end_offsets(partitions), await consumer.beginning_offsets(partitions)
-    finally:
-        await let_go(consumer.stop)
-    return {at.partition: end for at, end in ends.items() if end > starts[at]}
+async def wait_forwarded(cluster: Cluster, seconds: float) -> None:
+    """Wait until all that the inbox holds now is forwarded or refused. Raises Unavailable after `seconds`."""
+    if waiting := await find_unforwarded(cluster, seconds):
+        message = (
+            f"{cluster.topic(INBOX)} has records that are not forwarded yet, in partitions {sorted(waiting)};"
+            " does `mnemolog worker router` run?"
+        )
+        raise Unavailable(message)
 
 
 async def _fetch_commits(cluster: Cluster, admin: AIOKafkaAdminClient) -> dict[int, OffsetAndMetadata]:

@@ -140,7 +140,7 @@ class Router:
     def _refuse(self, offset: int, refusal: Rejected) -> tuple[str, int, ProducedRecord]:
         letter = make_dead_letter(self._at.partition, offset, refusal)
         self.refused += 1
-        return DEAD_LETTERS, self._at.partition, encode_dead_letter(letter)
+        return DEAD_LETTERS, self._at.partition % self._cluster.partitions, encode_dead_letter(letter)
 
     async def _report_loss(self) -> None:
         """Write a dead letter if the offsets that a read has passed were deleted, and not just markers."""

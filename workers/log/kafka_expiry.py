@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from aiokafka import TopicPartition
+from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.admin import RecordsToDelete
 from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.topics import INBOX
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 
 
@@ -17,10 +18,11 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
 
     Raises Unavailable.
     """
-    partitions = [TopicPartition(cluster.topic(topic), number) for number in range(cluster.partitions)]
     consumer = cluster.consumer(isolation="read_uncommitted")
     try:
         await cluster.start_client(consumer)
+        count = await _count_partitions(consumer, cluster.topic(topic)) if topic == INBOX else cluster.partitions
+        partitions = [TopicPartition(cluster.topic(topic), number) for number in range(count)]
         starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
         if until is not None:
             later = await consumer.offsets_for_times(dict.fromkeys(partitions, until // 1_000 + 1))
@@ -55,3 +57,9 @@ async def delete_old(cluster: Cluster, topic: str, until: int, done: Mapping[int
             raise Unavailable(message) from error
         finally:
             await let_go(admin.close)
+
+
+async def _count_partitions(consumer: AIOKafkaConsumer, topic: str) -> int:
+    """Ask a broker, because the inbox may have any number of partitions, and may get more at any time."""
+    metadata = await consumer._client.fetch_all_metadata()  # noqa: SLF001 -- the consumer offers only what it has cached
+    return len(metadata.partitions_for_topic(topic) or ())

@@ -102,7 +102,7 @@ def list_topic_problems(cluster: Cluster, needed: frozenset[str], there: Mapping
             )
             continue
         one = there[name]
-        if one.partitions != cluster.partitions:
+        if one.partitions != cluster.partitions and topic.name != INBOX:
             said.append(f"{name} has {one.partitions} partitions, not {cluster.partitions}; see mnemolog topics check")
         if topic.name in _TRUTH:
             said += explain_lossy_settings(name, topic.kept_by, one)

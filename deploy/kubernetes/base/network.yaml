@@ -66,7 +66,7 @@ spec:
     - ports: [{protocol: TCP, port: 443}]
 ---
 # Extraction, vectors and gateways ask models (MNEMOLOG_EXTRACT_URL, MNEMOLOG_EMBED_URL). Limit this to their addresses in an overlay.
-# If Kafka's login needs a token endpoint, allow that address for all pods.
+# If Kafka's login needs a token endpoint (MNEMOLOG_KAFKA_OAUTH_URL), allow that address for all pods.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -69,7 +69,7 @@ class Extent(Part):
 
     `edge`: for each partition, the packed position of the first command whose data stays. `slots`: where the data is;
     absent if that was not known in time. `request`: the command id by which a repeated call finds the erasure.
-    `tenant`: this only remembers the edge for an erasure of the whole tenant.
+    `tenant`: this only remembers the edge or the backlog of another erasure than a person's.
     """
 
     edge: Annotated[list[int], Field(min_length=1, max_length=SLOTS)]
@@ -83,11 +83,24 @@ class Extent(Part):
         return source < self.edge[slot % len(self.edge)]
 
 
+class Backlog(Part):
+    """What waited in the inbox when an erasure began: `ends` has an offset for each of the inbox's partitions.
+
+    The names say whose records the erasure takes from it; without any, it takes those of the whole tenant.
+    """
+
+    ends: Annotated[list[int], Field(min_length=1)]
+    user: Name | None = None
+    agent: Name | None = None
+    group: Name | None = None
+
+
 class Things(Part):
     """The ids of the person's data, as in the views. They contain no names, so a receipt can list them."""
 
     things: Annotated[list[str], Field(max_length=THINGS)] = []
     extent: Extent | None = None
+    backlog: Backlog | None = None
 
 
 class ErasePerson(Command):
@@ -124,6 +137,7 @@ class PersonErasing(Payload):
     user: str
     things: list[str] = []
     extent: Extent | None = None
+    backlog: Backlog | None = None
 
     @property
     def what(self) -> str:

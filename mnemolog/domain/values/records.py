@@ -38,6 +38,11 @@ class Position(NamedTuple):
         return self.epoch << 40 | self.offset
 
     @classmethod
+    def unpack(cls, packed: int) -> Self:
+        """Return the position whose `packed` is this number."""
+        return cls(*divmod(packed, 1 << 40))
+
+    @classmethod
     def parse(cls, text: str) -> Self:
         """Read `epoch:offset`. Raises ValueError."""
         epoch, offset = text.split(":")

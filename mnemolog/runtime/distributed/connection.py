@@ -13,7 +13,7 @@ from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.distributed.clients import cluster, store
 from mnemolog.runtime.distributed.commands import KafkaCommands
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.service.ports import WRITES
+from mnemolog.service.health import WRITES
 from mnemolog.workers.log.kafka import KafkaLog
 
 _log = logging.getLogger(__name__)

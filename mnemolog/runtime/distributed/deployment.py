@@ -12,8 +12,9 @@ from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
-from mnemolog.domain.values.topics import COMMANDS, OUTCOMES
+from mnemolog.domain.values.topics import OUTCOMES
 from mnemolog.runtime.distributed.clients import app_name, cluster, redis, redis_files, store
+from mnemolog.runtime.distributed.inbox import KafkaInbox
 from mnemolog.runtime.distributed.remains import find_remains
 from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import PartitionOutcome, PartitionProgress, progress
@@ -21,9 +22,7 @@ from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention import remains
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.workers.inbox.offsets import wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_expiry import fetch_ranges
 from mnemolog.workers.log.kafka_records import outcome_of
 from mnemolog.workers.log.kafka_tail import tail_topic
 
@@ -34,6 +33,7 @@ class KafkaDeployment:
     def __init__(self, settings: Settings) -> None:
         """Does not connect yet."""
         self._settings = settings
+        self.inbox = KafkaInbox(settings)
 
     @property
     def partitions(self) -> int:
@@ -114,10 +114,8 @@ class KafkaDeployment:
                 yield _decode_outcomes(records)
 
     async def command_ends(self) -> Sequence[int]:
-        """Return the high watermarks, once the inbox is forwarded: commands may lie behind an open transaction."""
-        where = cluster(self._settings)
-        await wait_forwarded(where, self._settings.write_wait)
-        return [kept.stop for kept in await fetch_ranges(where, COMMANDS)]
+        """Return the offsets after all commands that Kafka has acknowledged."""
+        return await self.inbox.command_ends()
 
     async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
         """Return what log, commands and files have of an erasure."""

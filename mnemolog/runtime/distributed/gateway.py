@@ -26,6 +26,7 @@ from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.distributed.clients import cluster, store
 from mnemolog.runtime.distributed.connection import Connections
 from mnemolog.runtime.distributed.deployment import KafkaDeployment
+from mnemolog.runtime.distributed.inbox import follow_backlogs
 from mnemolog.runtime.http_app import build_app
 from mnemolog.runtime.http_server import allow_origins, announce, announce_search_ready, bind_socket, http_server
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation, WatchedSearch
@@ -37,7 +38,8 @@ from mnemolog.runtime.retention.usage_log import UsageFlusher, recorder, show_us
 from mnemolog.runtime.search.index_thread import IndexThread, make_lazy_index
 from mnemolog.runtime.search.model import LazyIndex, WaitingEmbedder
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.service.bus import propose_each
+from mnemolog.service.bus import CommandBus, propose_each
+from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.workers.log.kafka import KafkaLog
 
 if TYPE_CHECKING:
@@ -113,6 +115,8 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                 receipts=receipts,
                 metrics=render_metrics,
             )
+            bus = CommandBus(backend.propose, secrets.token_bytes)
+            people = ErasablePeople(bus, held.store, held.partitions, where.inbox)
             flushing = None if counted is None else UsageFlusher(counted, where.usage)
             server = http_server(
                 allow_origins(MonitoringMiddleware(ReadinessGate(app, lambda: held.connected), watch), settings)
@@ -121,10 +125,12 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
             with announce_search_ready(index.check_health):
                 async with asyncio.TaskGroup() as group:
                     connecting = group.create_task(held.persist())
+                    following = group.create_task(follow_backlogs(where.inbox, people))
                     if flushing is not None:
                         group.create_task(flushing.run())
                     await server.serve(sockets=[listening])
                     connecting.cancel()
+                    following.cancel()
                     if flushing is not None:
                         await flushing.stop()
     finally:

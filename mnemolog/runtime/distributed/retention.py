@@ -21,6 +21,7 @@ from mnemolog.domain.values.times import SECOND
 from mnemolog.domain.values.topics import COMMANDS, INBOX
 from mnemolog.runtime.distributed.clients import cluster, redis_files
 from mnemolog.runtime.distributed.connection import Connections
+from mnemolog.runtime.distributed.inbox import KafkaInbox
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.loop import RetentionPorts, build_retention_loop
@@ -94,7 +95,7 @@ class RetainingRole:
         self._usage = KafkaUsage(cluster(settings))
         held = self._held
         self._files = redis_files(settings)
-        ports = RetentionPorts(self._propose, held.store, self._usage, held.partitions)
+        ports = RetentionPorts(self._propose, held.store, self._usage, held.partitions, inbox=KafkaInbox(settings))
         self._retaining = build_retention_loop(settings, ports, now, watch.metrics, [redis(self._files)])
         self._following = UsageFollower(settings, self._usage, store=held.store)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from mnemolog.domain.values.topics import TOPICS
+from mnemolog.domain.values.topics import INBOX, TOPICS
 from mnemolog.runtime.settings.settings import BadConfiguration
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_topics import ExistingTopic
@@ -73,7 +73,7 @@ def differences(topic: TopicSpec, there: ExistingTopic | None) -> list[str]:
     if there is None:
         return [] if topic.optional else [f"{topic.name}: is missing; mnemolog topics create makes it"]
     said = []
-    if there.partitions != topic.partitions:
+    if there.partitions != topic.partitions and not topic.name.endswith(INBOX):
         said.append(f"{topic.name}: has {there.partitions} partitions, MNEMOLOG_PARTITIONS says {topic.partitions}")
     if topic.replication and there.replication != topic.replication:
         said.append(f"{topic.name}: has {there.replication} replicas, expected {topic.replication}")

@@ -124,6 +124,10 @@ class DataFolder:
         finally:
             await log.close()
 
+    @property
+    def inbox(self) -> None:
+        """A folder has no inbox."""
+
     async def command_ends(self) -> Sequence[int]:
         """Return the offset that the next command will get."""
         with closing(require_folder(self._settings).connection()) as database:

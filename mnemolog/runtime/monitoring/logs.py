@@ -34,6 +34,7 @@ def configure(level: str, form: str) -> None:
     """Start logging to stderr."""
     logging.basicConfig(level=level.upper(), format=_LINE, stream=sys.stderr)
     logging.getLogger("httpx2").setLevel(logging.WARNING)  # it logs each URL, which may name a person
+    logging.getLogger("aiokafka").setLevel(logging.NOTSET if level in {"debug", "error"} else logging.WARNING)
     formatter = JsonFormatter() if form == "json" else Text(_LINE)
     for handler in logging.getLogger().handlers:
         handler.setFormatter(formatter)

@@ -24,6 +24,7 @@ from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.runtime.retention.remains import WaitingPlace, make_hidden_check, show
 from mnemolog.runtime.settings.nightly import LastRunFile, NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.backlog import Inbox
 from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionReport
 
 _log = logging.getLogger(__name__)
@@ -127,6 +128,7 @@ class RetentionPorts(NamedTuple):
     usage: Usage
     partitions: int = 1
     tidy: Callable[[], None] = lambda: None
+    inbox: Inbox | None = None
 
 
 class EmbeddedRetention:
@@ -170,7 +172,7 @@ def build_retention_loop(
     nightly = NightlySchedule(settings.retention_at, settings.retention_zone)
     done = LastRunFile(settings.data / "last-sweep")
     places, nights = [make_hidden_check(due, clock), *places], NightlyReport(settings.data / NIGHTS)
-    people = PeopleUpkeep(held.propose, held.store, held.partitions)
+    people = PeopleUpkeep(held.propose, held.store, held.partitions, held.inbox)
     return RetentionLoop(
         retention, nightly, done, clock, metrics, places=places, tidy=held.tidy, people=people, nights=nights
     )

@@ -6,6 +6,7 @@ import secrets
 
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.times import SECOND
+from mnemolog.service.backlog import Inbox
 from mnemolog.service.bus import CommandBus, Propose
 from mnemolog.service.person_erasure import ErasablePeople
 
@@ -18,8 +19,8 @@ _PROBE_EVERY = 60 * SECOND
 class PeopleUpkeep:
     """A part of the retention loop."""
 
-    def __init__(self, propose: Propose, store: Store, partitions: int = 1) -> None:
-        self._people = ErasablePeople(CommandBus(propose, secrets.token_bytes), store, partitions)
+    def __init__(self, propose: Propose, store: Store, partitions: int = 1, inbox: Inbox | None = None) -> None:
+        self._people = ErasablePeople(CommandBus(propose, secrets.token_bytes), store, partitions, inbox)
         self._extended = self._probed = 0
 
     async def step(self, now: int) -> None:

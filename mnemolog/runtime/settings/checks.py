@@ -8,6 +8,7 @@ from __future__ import annotations
 import importlib.util
 import re
 from collections.abc import Iterator
+from importlib.util import find_spec
 from urllib.parse import parse_qs, urlsplit
 
 from mnemolog.domain.integrity.signatures import SigningKey
@@ -28,7 +29,7 @@ _CHOICES = {
     "usage": ("counts", "queries", "off"),
     "embedder": ("onnx", "torch"),
     "console": ("on", "off"),
-    "kafka_sasl": ("", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"),
+    "kafka_sasl": ("", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"),
 }
 _SERVER = re.compile(r"\[[^]]+\](:\d+)?|[^\s:/]*(:\d+)?|[0-9A-Fa-f:.]+")
 """A host name, IPv4 address or bracketed IPv6 address, with or without a port; or an IPv6 address without brackets."""
@@ -210,9 +211,23 @@ def _check_extraction(settings: Settings) -> Iterator[str]:
             yield f"{variable(name)} is set, but MNEMOLOG_EXTRACT_URL names no server"
 
 
+def _check_kafka_tokens(settings: Settings) -> Iterator[str]:
+    if settings.kafka_sasl != "OAUTHBEARER":
+        for name in ("kafka_oauth_url", "kafka_oauth_scope", "kafka_oauth_extensions", "kafka_aws_region"):
+            if getattr(settings, name):
+                yield f"{variable(name)} is set, but MNEMOLOG_KAFKA_SASL is not OAUTHBEARER"
+    elif bool(settings.kafka_oauth_url) == bool(settings.kafka_aws_region):
+        yield "OAUTHBEARER needs either MNEMOLOG_KAFKA_OAUTH_URL or MNEMOLOG_KAFKA_AWS_REGION: where tokens come from"
+    elif settings.kafka_oauth_url and not _is_url(settings.kafka_oauth_url, "http", "https"):
+        yield "MNEMOLOG_KAFKA_OAUTH_URL must be a URL like https://login.example/oauth2/token"
+    elif settings.kafka_aws_region and find_spec("aws_msk_iam_sasl_signer") is None:
+        yield "MNEMOLOG_KAFKA_AWS_REGION needs the extra msk: pip install '.[msk]' in a clone"
+
+
 def _check_connections(settings: Settings) -> Iterator[str]:
     """Check the settings for connections, and the files that they name."""
-    if settings.kafka_sasl and not (settings.kafka_user and settings.kafka_password):
+    yield from _check_kafka_tokens(settings)
+    if settings.kafka_sasl and not (settings.kafka_aws_region or (settings.kafka_user and settings.kafka_password)):
         yield "MNEMOLOG_KAFKA_SASL needs MNEMOLOG_KAFKA_USER and MNEMOLOG_KAFKA_PASSWORD: who logs in, and how"
     if (settings.kafka_user or settings.kafka_password) and not settings.kafka_sasl:
         yield "MNEMOLOG_KAFKA_USER or MNEMOLOG_KAFKA_PASSWORD is set, but MNEMOLOG_KAFKA_SASL names no way to log in"

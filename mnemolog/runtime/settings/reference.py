@@ -98,6 +98,8 @@ def _format_row(name: str, default: object) -> str:
 
 
 def _format_type(name: str, default: object) -> str:
+    if name.endswith("_hours") and isinstance(default, float):
+        return "number of hours"
     return "secret" if name in SECRETS else kind(default).removeprefix("a ")
 
 

@@ -176,10 +176,16 @@ class Settings:
         str, "the file of that certificate's key, in PEM without a passphrase; it may be the same file"
     ] = ""
     kafka_sasl: Annotated[
-        str, "the SASL mechanism for Kafka: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512; without one, no login"
+        str, "the SASL mechanism for Kafka: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER; without one, no login"
     ] = ""
-    kafka_user: Annotated[str, "the user name for Kafka"] = ""
-    kafka_password: Annotated[str, "that user's password"] = field(default="", repr=False)
+    kafka_user: Annotated[str, "the user name for Kafka; with OAUTHBEARER, the client id"] = ""
+    kafka_password: Annotated[str, "that user's password, or the client's secret"] = field(default="", repr=False)
+    kafka_oauth_url: Annotated[str, "for OAUTHBEARER, the token endpoint that takes the client's id and secret"] = ""
+    kafka_oauth_scope: Annotated[str, "the scope to ask that endpoint for"] = ""
+    kafka_oauth_extensions: Annotated[
+        str, "SASL extensions for OAUTHBEARER, as a query, like logicalCluster=lkc-1&identityPoolId=pool-1"
+    ] = ""
+    kafka_aws_region: Annotated[str, "for OAUTHBEARER at Amazon MSK, the cluster's region; needs the extra msk"] = ""
     partitions: Annotated[
         int, "partitions of every topic in Kafka, a power of two up to 4096; `topics repartition` changes it"
     ] = 1

@@ -12,17 +12,21 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from mnemolog.runtime.settings.kafka_tokens import create_async_provider, create_blocking_provider
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
 TLS = ("ca", "certificate", "key")
 
 
-def kafka_options(settings: Settings) -> dict[str, Any]:
-    """Return the options of a Kafka client. They have the same names in aiokafka and kafka-python."""
+def kafka_options(settings: Settings, *, blocking: bool = False) -> dict[str, Any]:
+    """Return the options of a client of aiokafka, or of kafka-python if `blocking`. Only token providers differ."""
     options: dict[str, Any] = {}
     if settings.kafka_tls:
         options["ssl_context"] = tls(settings, "kafka")
-    if settings.kafka_sasl:
+    if settings.kafka_sasl == "OAUTHBEARER":
+        create_provider = create_blocking_provider if blocking else create_async_provider
+        options |= {"sasl_mechanism": settings.kafka_sasl, "sasl_oauth_token_provider": create_provider(settings)}
+    elif settings.kafka_sasl:
         options |= {
             "sasl_mechanism": settings.kafka_sasl,
             "sasl_plain_username": settings.kafka_user,

@@ -1,9 +1,14 @@
 """What the inbox takes, and what it refuses with which reason."""
 
+import base64
 import json
+from types import SimpleNamespace
 
 import pytest
+from pydantic import ValidationError
 
+from mnemolog.domain.catalogue import COMMANDS
+from mnemolog.domain.codec import explain
 from mnemolog.domain.inbox import admit_record
 from mnemolog.domain.integrity.signatures import signed_headers
 from mnemolog.domain.values.records import CommandRecord
@@ -58,3 +63,61 @@ def test_guarantee_8_a_tenant_that_must_sign_takes_only_what_its_own_key_has_sig
     assert admit(value, own, SIGNED).tenant == "acme"
     for sent, headers in ((value, {}), (value, foreign), (inbox_event("1", text="changed"), own)):
         assert admit(sent, headers, SIGNED).reason == "unsigned"
+
+
+def make_forms():
+    event = json.loads(inbox_event("1", text="Größe"))
+    whole, data = (json.dumps(document, ensure_ascii=False) for document in (event, event["data"]))
+    binary = {f"ce_{name}": value for name, value in event.items() if name != "data"}
+    encoded = {name: value for name, value in event.items() if name != "data"}
+    encoded["data_base64"] = base64.b64encode(data.encode()).decode()
+    return {
+        "binary": (data.encode(), binary),
+        "binary in UTF-8": (data.encode(), binary | {"content-type": "application/json; charset=UTF-8"}),
+        "binary in Latin-1": (
+            data.encode("latin-1"),
+            binary | {"Content-Type": 'application/json;charset="ISO-8859-1"'},
+        ),
+        "binary from a registry": (b"\0\0\0\0{" + data.encode(), binary),
+        "UTF-16": (whole.encode("utf-16-be"), {"content-type": "application/cloudevents+json; charset=utf-16be"}),
+        "a byte-order mark": (whole.encode("utf-8-sig"), {}),
+        "a charset inside": (inbox_event("1", text="Größe", datacontenttype="application/json; charset=utf-8"), {}),
+        "a registry's id": (b"\0\0\0\n\x07" + whole.encode(), {}),
+        "a registry's long id": (bytes(8) + b"\x07" + whole.encode(), {}),
+        "base64": (json.dumps(encoded).encode(), {}),
+    }
+
+
+@pytest.mark.parametrize("form", make_forms())
+def test_every_form_of_an_event_is_the_same_command(form):
+    assert admit(*make_forms()[form]) == admit(inbox_event("1", text="Größe"))
+
+
+@pytest.mark.parametrize("charset", ["zora", "punycode", "rot13"])
+def test_an_unknown_charset_is_refused(charset):
+    assert "charset is not supported" in admit(inbox_event("1"), {"content-type": f"a/b; charset={charset}"}).detail
+
+
+def list_wrong_values(schema, definitions, depth=0):
+    """Yield values for a schema that have a name somewhere in them, as a text or as a key."""
+    schema = definitions.get(schema.get("$ref", "").rpartition("/")[2], schema)
+    yield from ("zora", {"zora": "zora"}, {"zora": {"zora": ["zora"]}}, "zora" * 2_000)
+    inner = [*schema.get("anyOf", ()), *schema.get("oneOf", ())]
+    for option in inner if depth < 4 else ():
+        yield from list_wrong_values(option, definitions, depth + 1)
+    for item in [*schema.get("prefixItems", ()), *([schema["items"]] if "items" in schema else ())]:
+        yield from ([value] for value in list_wrong_values(item, definitions, depth + 1))
+    for name, field in schema.get("properties", {}).items():
+        yield from ({name: value} for value in list_wrong_values(field, definitions, depth + 1))
+
+
+@pytest.mark.parametrize("kind", sorted(COMMANDS))
+def test_no_reason_quotes_a_wrong_value(kind):
+    schema = COMMANDS[kind].model_json_schema()
+    for wrong in list_wrong_values(schema, schema["$defs"]):
+        with pytest.raises(ValidationError) as refusal:
+            COMMANDS[kind].model_validate(wrong | {"zora": 1} if isinstance(wrong, dict) else wrong)
+        errors = {error["loc"]: error for error in refusal.value.errors()}
+        # Any of them is the first if the rest of the command is right, except that a key is checked before its value.
+        for error in [error for where, error in errors.items() if (*where, "[key]") not in errors]:
+            assert "zora" not in explain(SimpleNamespace(errors=lambda error=error, **_: [error]))

@@ -253,7 +253,10 @@ def test_every_secret_is_a_setting_that_is_not_printed() -> None:
         ({"topic_prefix": "our topics/"}, "MNEMOLOG_TOPIC_PREFIX must be letters, digits, '.', '-' and '_'"),
         ({"redis": "redis://redis:port/0"}, "MNEMOLOG_REDIS must be a URL of Redis"),
         ({"qdrant": "http://qdrant:port"}, "MNEMOLOG_QDRANT must be a URL like"),
-        ({"kafka_sasl": "GSSAPI"}, "MNEMOLOG_KAFKA_SASL must be nothing, PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"),
+        (
+            {"kafka_sasl": "GSSAPI"},
+            "SASL must be nothing, PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER",
+        ),
         ({"kafka_sasl": "PLAIN", "kafka_user": "u"}, "MNEMOLOG_KAFKA_SASL needs MNEMOLOG_KAFKA_USER and"),
         ({"kafka_password": "p"}, "MNEMOLOG_KAFKA_SASL names no way to log in"),
         ({"kafka_ca": "ca.pem"}, "MNEMOLOG_KAFKA_CA: nothing is encrypted, as MNEMOLOG_KAFKA_TLS is not true"),

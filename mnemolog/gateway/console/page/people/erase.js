@@ -98,7 +98,11 @@ export function erasePerson(user) {
     dialog.addEventListener("close", hooks.show);
     const result = await sendUntilAnswered(status);
     if (!result) return;
-    const kept = !result.done && [renderHeld(result.held), h("h3", "Not erased yet"), renderCounts(result.left)];
+    const kept =
+      !result.done &&
+      (Object.entries(result.left).some(([kind, count]) => count && kind !== "conversations")
+        ? [renderHeld(result.held), h("h3", "Not erased yet"), renderCounts(result.left)]
+        : h("p", "The stored data is hidden. What still waits in Kafka’s inbox is erased when it arrives."));
     const hint = h(
       "p.quiet.small",
       "You can close this. The erasure continues, and auditors find its progress and receipt under Erasures.",

@@ -1,0 +1,90 @@
+"""The port `Inbox` on Kafka, and the task with which a gateway finishes the erasures that have waited for it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Collection, Mapping, Sequence
+
+from mnemolog.domain.inbox import parse_origin
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.topics import COMMANDS
+from mnemolog.runtime.distributed.clients import cluster
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.workers.inbox.offsets import find_unforwarded
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_expiry import fetch_ranges
+
+_log = logging.getLogger(__name__)
+_ROUTER_SECONDS = 1.0
+"""How long an erasure waits for the routers. That is enough unless something holds them up."""
+_FRESH_SECONDS = 0.5
+_FOLLOW_SECONDS, _FOLLOW_PAUSE = 300.0, 1.0
+_COMMANDS_AT_ONCE = 100
+
+
+class KafkaInbox:
+    """Connects for each question. `backlog_seen` is set whenever an erasure has met a backlog."""
+
+    def __init__(self, settings: Settings) -> None:
+        """Does not connect yet."""
+        self._settings = settings
+        self._waiting: Mapping[int, range] = {}
+        self._asked = -math.inf
+        self.backlog_seen = asyncio.Event()
+
+    async def read_backlog(self) -> list[int]:
+        """Give the routers a moment; return the ends that they have not passed, or nothing if they have."""
+        waiting = await find_unforwarded(cluster(self._settings), _ROUTER_SECONDS)
+        if not waiting:
+            return []
+        self.backlog_seen.set()
+        return [waiting[number].stop if number in waiting else 0 for number in range(max(waiting) + 1)]
+
+    async def is_forwarded(self, ends: Sequence[int]) -> bool:
+        """Tell whether the routers have passed these ends."""
+        # Many erasures may wait at once. An earlier answer can show that these ends wait, but not that they are passed.
+        if time.monotonic() - self._asked < _FRESH_SECONDS and self._holds_up(ends):
+            return False
+        self._waiting = await find_unforwarded(cluster(self._settings), 0)
+        self._asked = time.monotonic()
+        return not self._holds_up(ends)
+
+    async def command_ends(self) -> Sequence[int]:
+        """Return the high watermarks of the commands, because some may lie behind an open transaction."""
+        return [kept.stop for kept in await fetch_ranges(cluster(self._settings), COMMANDS)]
+
+    async def select_forwarded(self, ends: Sequence[int], partition: int, offsets: Collection[int]) -> set[int]:
+        """Return the offsets whose commands came from before these ends, or may have: Kafka has deleted them."""
+        log, selected, following = KafkaLog(cluster(self._settings)), set(offsets), 0
+        try:
+            await log.bounds(partition)  # From now on, reads reach the end.
+            for offset in sorted(offsets):
+                for command in await log.commands(partition, offset, _COMMANDS_AT_ONCE) if offset >= following else ():
+                    following = command.offset + 1
+                    origin = parse_origin(command)
+                    if origin is None or origin[0] >= len(ends) or origin[1] >= ends[origin[0]]:
+                        selected.discard(command.offset)
+        finally:
+            await log.close()
+        return selected
+
+    def _holds_up(self, ends: Sequence[int]) -> bool:
+        return any(number in self._waiting and self._waiting[number].start < end for number, end in enumerate(ends))
+
+
+async def follow_backlogs(inbox: KafkaInbox, people: ErasablePeople) -> None:
+    """Finish erasures as soon as their backlog arrives, until cancelled. The retention worker would do it later."""
+    while True:
+        await inbox.backlog_seen.wait()
+        inbox.backlog_seen.clear()
+        deadline = time.monotonic() + _FOLLOW_SECONDS
+        while time.monotonic() < deadline:
+            await asyncio.sleep(_FOLLOW_PAUSE)
+            try:
+                await people.resume(before=0)
+            except MnemologError as error:
+                _log.warning("erasures that wait for the inbox cannot go on now: %s", error)

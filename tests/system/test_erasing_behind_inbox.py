@@ -1,0 +1,121 @@
+"""An erasure does not wait for an inbox that is held up, and still takes exactly what was acknowledged before."""
+
+import re
+import uuid
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewPartitions
+
+from mnemolog.domain.values.topics import INBOX
+from tests.publishing import inbox_event
+from tests.system.stack import Stack
+from tests.waiting import until
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+PARTITION = 4
+"""A partition that only the inbox has."""
+
+
+@pytest.fixture
+def stack(kafka, redis, tmp_path):
+    cluster = kafka.topics(2)
+    admin = AdminClient({"bootstrap.servers": cluster.servers, "log_level": 0})
+    admin.create_partitions([NewPartitions(cluster.topic(INBOX), PARTITION + 1)])[cluster.topic(INBOX)].result(60)
+    until(lambda: len(admin.list_topics(timeout=60).topics[cluster.topic(INBOX)].partitions) > PARTITION)
+    with Stack(cluster, redis.url, tmp_path, write_wait=60) as stack:
+        stack.worker, stack.gateway = stack.start("worker", "all"), stack.start("serve", "--no-auth")
+        stack.worker.wait_ready()
+        stack.gateway.wait_ready()
+        yield stack
+
+
+def publish(stack, *values, producer=None):
+    producer = producer or Producer({"bootstrap.servers": stack.cluster.servers, "log_level": 0})
+    for value in values:
+        producer.produce(stack.cluster.topic(INBOX), value, partition=PARTITION)
+    assert producer.flush(60) == 0
+
+
+def hold_up_inbox(stack):
+    job = Producer({"bootstrap.servers": stack.cluster.servers, "transactional.id": uuid.uuid4().hex, "log_level": 0})
+    job.init_transactions(60)
+    job.begin_transaction()
+    publish(stack, inbox_event("job", tenant="other"), producer=job)
+    return job
+
+
+def memory_event(user, text):
+    return inbox_event(uuid.uuid4().hex, user=user, text=text, tenant="local")
+
+
+def message_event(user, group, text):
+    data = {
+        "target": {"agent": "assistant", "invoker": user, "group": group},
+        "parts": [{"role": "USER", "content": text}],
+    }
+    return inbox_event(uuid.uuid4().hex, type="message.add-message.v1", tenant="local", data=data)
+
+
+def read_texts(http):
+    return sorted(
+        row["content"] for kind in ("memories", "messages") for row in http.get(f"/v1/{kind}").json()["value"]
+    )
+
+
+def test_guarantee_7_people_owners_and_conversations(stack):
+    http = stack.gateway.http
+    http.post("/memories", json={"user": "ann", "text": "gone: stored"}).raise_for_status()
+    job = hold_up_inbox(stack)
+    publish(stack, *(memory_event(user, "gone: waited") for user in ("ann", "cem", "dora")), b"unreadable")
+    publish(stack, message_event("ann", "trip", "gone: said"), message_event("bob", "trip", "gone: said"))
+    publish(stack, message_event("bob", "work", "another conversation"), memory_event("bob", "another person"))
+
+    erased = http.delete("/people/ann", headers={"idempotency-key": "1"}).json()
+    assert (erased["done"], erased["erased"]["agents"]) == (False, 1)
+    assert read_texts(http) == []
+    assert http.delete("/people/cem").status_code == 202, "a person of whom only the inbox knows"
+    assert http.delete("/conversations/trip?user=bob").status_code == 204
+    owner = {"kind": "owner", "agentID": "assistant", "invokerID": "dora"}
+    http.post("/memories", json={"user": "dora", "text": "gone: stored"}).raise_for_status()
+    http.post("/v1/admin/erasures", json=owner).raise_for_status()
+    http.post("/memories", json={"user": "ann", "text": "later by HTTP"}).raise_for_status()
+    publish(stack, memory_event("ann", "later by the inbox"), message_event("bob", "trip", "later said"))
+    assert http.get(f"/audit/erasures/{erased['id']}").json()["reason"] == "lag"
+
+    stack.gateway.stop()  # So it is the retention worker that finishes them.
+    job.commit_transaction(60)
+    http = stack.start("serve", "--no-auth").wait_ready().http
+    kept = ["another conversation", "another person", "later by HTTP", "later by the inbox", "later said"]
+    until(lambda: read_texts(http) == kept, pause=0.5)
+    until(lambda: http.delete("/people/ann", headers={"idempotency-key": "1"}).json()["done"], pause=0.5)
+    assert read_texts(http) == kept
+    assert f"{INBOX}@{PARTITION}@" in stack.run("topics", "dead-letters")
+    stack.run("topics", "check")
+    stack.run("audit", "verify", "--jobs", "1")
+
+
+def test_guarantee_7_a_tenant(stack):
+    http = stack.gateway.http
+    job = hold_up_inbox(stack)
+    publish(stack, memory_event("ann", "gone"), message_event("bob", "trip", "gone"))
+
+    def erase():
+        return http.post("/v1/admin/erasures", json={"kind": "tenant"}, headers={"idempotency-key": "1"}).json()
+
+    assert erase()["reason"] == "lag"
+    publish(stack, memory_event("ann", "later"))
+    job.abort_transaction(60)
+    until(lambda: erase()["done"], pause=0.5)
+    until(lambda: read_texts(http) == ["later"], pause=0.5)
+
+
+def test_the_manual_leads_from_an_event_to_its_new_id(stack, capsys):
+    page = (Path(__file__).parents[2] / "docs" / "publishing.md").read_text("utf-8")
+    (program,) = [block for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "Consumer(" in block]
+    program = program.replace("localhost:9092", stack.cluster.servers).replace('"acme"', '"local"')
+    exec(re.sub(r'"(memory\.(inbox|outcomes))"', rf'"{stack.cluster.prefix}\1"', program), {})  # noqa: S102
+    status, identifier = capsys.readouterr().out.split()
+    assert status == "accepted"
+    assert until(lambda: stack.gateway.http.get(f"/memories/{identifier}").json().get("text")) == "Likes tea."
