@@ -25,8 +25,8 @@ _SMALL = 100_000
 def add_import(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog import`."""
     parser.add_argument("files", nargs="+", type=Path, metavar="FILE", help=f"a file, folder or zip archive: {FORMATS}")
-    parser.add_argument("--user", help="whose data it is; rows that name somebody else are left out")
-    parser.add_argument("--from-user", metavar="NAME", help="what the export calls that person, if not the same")
+    parser.add_argument("--user", help="whose data it is; of an export with several people, the others are left out")
+    parser.add_argument("--from-user", metavar="NAME", help="that person's name, id or address in the export")
     parser.add_argument("--agent", help=f"the agent that gets the data (default {AGENT})")
     parser.add_argument("--dates", choices=list(_DAY_FIRST), help="how to read a date such as 01/02/2026")
     parser.add_argument("--dry-run", action="store_true", help="show what would be added, without writing it")
@@ -49,7 +49,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         )
     lines = [json.dumps(asdict(report))] if options.json else _describe_report(report, dry_run=options.dry_run)
     sys.stdout.writelines(f"{escape_controls(line)}\n" for line in lines)
-    sys.stderr.writelines(f"mnemolog: {escape_controls(problem)}\n" for problem in report.problems)
+    sys.stderr.writelines(f"mnemolog: {escape_controls(problem)}\n" for problem in report.notices + report.problems)
     if unlisted := report.failed - len(report.problems):
         sys.stderr.write(f"mnemolog: and {unlisted:,} more\n")
     return int(report.failed > 0)
@@ -74,6 +74,9 @@ def _describe_report(report: ImportReport, *, dry_run: bool) -> Iterator[str]:
     remarks = {
         "changed here, and kept as they are": report.kept,
         "without a time, so dated today": report.undated,
+        "no longer in the export, so retired": report.retired,
+        "left out, as they have expired": report.expired,
+        "left out, as they were not to be remembered": report.private,
         "left out, without a visible text or a role": report.skipped,
         "roles that are not user, assistant, system or tool": ", ".join(report.unknown_roles),
         "files without chats or memories": ", ".join(Path(name).name for name in report.ignored_files),

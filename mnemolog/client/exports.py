@@ -40,8 +40,9 @@ def collect_items(items: Iterable[Item]) -> ChatExport:
                 export.memories.append(item)
             case Skipped(count):
                 export.skipped += count
-            case Problem(detail):
-                raise Malformed(detail)
+            case Problem(detail, summary):
+                if not summary:
+                    raise Malformed(detail)
     return export
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from typing import Any
 
-from mnemolog.client.importer.items import Chat, ExportedMessage, Item, Skipped
+from mnemolog.client.importer.items import Account, Chat, ExportedMemory, ExportedMessage, Item, Skipped
 from mnemolog.client.importer.times import parse_time
 
 Fields = Mapping[str, Any]
@@ -23,20 +24,26 @@ MORE_CHAT_FIELDS = ("conversationId", "sessionId", "threadId", "chatId", "sessio
 _ROLES = {
     **dict.fromkeys(("user", "human", "customer", "you"), "user"),
     **dict.fromkeys(
-        ("assistant", "ai", "bot", "model", "agent", "gpt", "chatgpt", "claude", "bing", "bard"), "assistant"
+        ("assistant", "ai", "bot", "model", "agent", "gpt", "chatgpt", "claude", "bing", "bard", "gemini"), "assistant"
     ),
     **dict.fromkeys(("system", "developer"), "system"),
     **dict.fromkeys(("tool", "function"), "tool"),
 }
+_NO_SPEAKERS = {"info", "warning", "error", "observation", "function_call", "function_call_output", "tool_call"}
+_TOOL_FIELDS = ("tool_calls", "toolCalls", "function_call")
 _UNSEEN = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """What a reader knows about the file: its name without the suffix, and how its dates are written."""
+    """What a reader knows about the file: its name without the suffix, and how its dates are written.
+
+    `addresses` are those of the export's accounts, by their ids.
+    """
 
     stem: str
     day_first: bool | None = None
+    addresses: Mapping[str, str] = field(default_factory=dict)
 
     def find_time(self, fields: Fields, names: Iterable[str] = TIME_FIELDS) -> str | None:
         """Return the time in the first of these fields that has one. Raises Malformed."""
@@ -89,23 +96,37 @@ def find_role(fields: Fields) -> str | None:
     return _ROLES.get((author or find_name(fields, *ROLE_FIELDS, "type")).strip().lower())
 
 
-def parse_message(value: object, source: Source, clean: Callable[[str], str] | None = None) -> ExportedMessage | None:
-    """Return a message, or None if it has no role or no text. `clean` is for a product's own export."""
+def parse_message(
+    value: object, source: Source, clean: Callable[[str], str] | None = None
+) -> ExportedMessage | Skipped:
+    """Return a message, or why it is none. `clean` is for a product's own export, whose reader knows what it omits."""
     fields = as_dict(value)
     role = find_role(fields)
     raw = next(filter(None, (extract_text(fields.get(name)) for name in TEXT_FIELDS)), "")
     text = clean(raw) if clean else raw
     if role is None or not text.strip():
-        return None
+        return Skipped() if clean else explain_skip(fields, *ROLE_FIELDS, "type")
     metadata = None if clean else as_dict(fields.get("metadata")) or None  # a product's metadata is its bookkeeping
     return ExportedMessage(role, text, source.find_time(fields), find_name(fields, "name") or None, metadata, raw)
 
 
-def build_chat(about: Fields, parsed: Sequence[ExportedMessage | None], source: Source) -> Iterator[Item]:
+def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
+    """Return why a record of a format that we do not know is no message."""
+    role = find_role(fields)
+    speaker = (find_name(as_dict(fields.get("author")), "role", "name") or find_name(fields, *role_fields))[:40]
+    has_parts = any(map(fields.get, _TOOL_FIELDS)) or any(as_list(fields.get(name)) for name in TEXT_FIELDS)
+    if role is not None:
+        return Skipped(role=role, cause="no text") if role in {"user", "assistant"} and not has_parts else Skipped()
+    if speaker.lower() in {*_NO_SPEAKERS, *_UNSEEN}:
+        return Skipped()
+    return Skipped(role=speaker, cause="unknown role" if speaker else "unknown form")
+
+
+def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], source: Source) -> Iterator[Item]:
     """Yield a conversation. Without id and title it is named by its first message, which a later export has, too."""
-    messages = [message for message in parsed if message is not None]
-    if len(messages) < len(parsed):
-        yield Skipped(len(parsed) - len(messages))
+    messages = [message for message in parsed if isinstance(message, ExportedMessage)]
+    for skipped, count in Counter(item for item in parsed if isinstance(item, Skipped)).items():
+        yield replace(skipped, count=count)
     if not messages:
         return
     identifier, title = find_name(about, *CHAT_FIELDS, "uuid", "id"), find_name(about, "name", "title")
@@ -118,6 +139,14 @@ def build_chat(about: Fields, parsed: Sequence[ExportedMessage | None], source: 
         find_name(about, *USER_FIELDS),
         source.find_time(about, (*TIME_FIELDS, "update_time", "updated_at")),
     )
+
+
+def assign_account(items: Iterable[Item], account_id: str, source: Source) -> Iterator[Item]:
+    """Mark items as those of an account of the product, if the export names one or lists several."""
+    shared = len(source.addresses) > 1
+    account = Account(account_id, source.addresses.get(account_id, ""), shared) if account_id or shared else None
+    for item in items:
+        yield replace(item, account=account) if isinstance(item, Chat | ExportedMemory) else item
 
 
 def trace_branch(nodes: Mapping[str, Fields], last: str, *parent_fields: str) -> list[Fields]:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import gzip
 import lzma
+import re
 import zipfile
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise
 from pathlib import Path, PurePath, PurePosixPath
-from typing import IO
+from typing import IO, Any, cast
 
 from mnemolog.domain.values.errors import Malformed, Unavailable
 
@@ -19,8 +21,15 @@ MAX_UNPACKED = 4 << 30
 """Bytes of text in an archive. Pictures and sound are not read, and do not count."""
 TABLES = {".csv", ".tsv"}
 NOTES = {".md", ".markdown"}
-_SUFFIXES = {".json", ".jsonl", ".ndjson", *TABLES, *NOTES}
+_SUFFIXES = {".json", ".jsonl", ".ndjson", ".zst", *TABLES, *NOTES}
 _BLOCK = 1 << 20
+_DIRECTORY_BYTES = 16 << 20
+_PORTAL_FOLDER = "User Online Activity"
+_PORTAL_CHATS = "Conversations_"
+_PORTAL_UPLOADS = re.compile(r"Files_.*-files-\d+")
+"""OpenAI's Privacy Portal packs ChatGPT's export and the person's uploads into archives within an archive."""
+_READ_ERRORS = (OSError, EOFError, RuntimeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
+"""RuntimeError is zipfile's word for a password, and for a compression that it does not know."""
 _TOO_LARGE = f"it unpacks to more than {MAX_UNPACKED >> 30} GiB of text; unpack it yourself, and import the result"
 
 
@@ -44,8 +53,7 @@ class ExportFile:
                     if packed and stream.tell() > MAX_UNPACKED:
                         raise Malformed(_TOO_LARGE)
                     yield block
-        # RuntimeError is zipfile's word for a password, and for a compression that it does not know.
-        except (OSError, EOFError, RuntimeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError) as error:
+        except _READ_ERRORS as error:
             message = f"it cannot be read: {error}"
             raise Malformed(message) from error
 
@@ -69,30 +77,102 @@ def _describe_file(path: Path, *, named: bool = False) -> ExportFile:
 
 def _list_folder(folder: Path, archives: ExitStack) -> list[ExportFile]:
     paths = [path for path in sorted(folder.rglob("*")) if path.is_file() and not _is_hidden(path.relative_to(folder))]
+    is_wanted = _select_portal_chats(paths)
+    paths = list(filter(is_wanted, paths))
     packed = [file for path in paths if path.suffix.lower() == ".zip" for file in _list_archive(path, archives)]
     return _choose_files([_describe_file(path) for path in paths]) + packed
 
 
 def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
-    try:
-        archive = archives.enter_context(zipfile.ZipFile(path))
-    except (zipfile.BadZipFile, RuntimeError, ValueError) as error:
-        message = f"{path} is no complete zip archive ({error}); download it again"
-        raise Malformed(message) from error
+    archive = archives.enter_context(_open_archive(path, str(path)))
     if "[Content_Types].xml" in archive.namelist():
         message = f"{path} is an Office document; save it as CSV or Markdown"
         raise Malformed(message)
-    files = _choose_files(
-        [
-            ExportFile(f"{path}/{name}", _strip_gz(name), member.file_size, partial(archive.open, member.filename))
-            for member in sorted(archive.infolist(), key=lambda member: member.filename)
-            if not _is_hidden(name := PurePosixPath(member.filename.replace("\\", "/")))
-        ]
-    )
-    if sum(file.size for file in files) > MAX_UNPACKED:  # zipfile never reads more than a member declares
+    if _PORTAL_UPLOADS.match(path.name):
+        return []
+    members = _describe_members(archive, str(path), sorted(archive.infolist(), key=lambda member: member.filename))
+    is_wanted = _select_portal_chats([file.path for file in members])
+    if path.name.startswith(_PORTAL_CHATS) and "chatgpt" in path.name:
+        members = [file for file in members if file.path.name.startswith("conversations")]
+    files = _choose_files([file for file in members if is_wanted(file.path)])
+    unpacked = sum(file.size for file in files)  # zipfile never reads more than a member declares
+    for member in archive.infolist():
+        name = _parse_member_name(member)
+        if name.name.startswith(_PORTAL_CHATS) and name.suffix == ".zip" and not _is_hidden(name):
+            # An archive hardly shrinks when it is packed again, so its pictures do not count here either.
+            unpacked += max(member.file_size - member.compress_size, 0)
+            inner = _list_inner_archive(archive, member, f"{path}/{name}", archives) if unpacked <= MAX_UNPACKED else []
+            unpacked += sum(file.size for file in inner)
+            files += inner
+    if unpacked > MAX_UNPACKED:
         message = f"{path}: {_TOO_LARGE}"
         raise Malformed(message)
     return files
+
+
+def _list_inner_archive(
+    outer: zipfile.ZipFile, member: zipfile.ZipInfo, label: str, archives: ExitStack
+) -> list[ExportFile]:
+    """Return ChatGPT's conversations in the order of their bytes, as each step back unpacks the outer member anew."""
+    archive = archives.enter_context(_open_archive(lambda: _InnerArchive(outer.open(member)), label))
+    members = sorted(archive.infolist(), key=lambda member: member.header_offset)
+    if any(first.header_offset + first.compress_size >= second.header_offset for first, second in pairwise(members)):
+        message = f"{label} is damaged: its files overlap"
+        raise Malformed(message)
+    return [
+        file for file in _describe_members(archive, label, members) if PurePath(file.label).match("conversations*.json")
+    ]
+
+
+class _InnerArchive:
+    """A member that is read as an archive. zipfile reads a directory in one piece, whatever size is declared."""
+
+    def __init__(self, member: IO[bytes]) -> None:
+        self._member = member
+
+    def read(self, size: int = -1) -> bytes:
+        if size > _DIRECTORY_BYTES:
+            message = "it has too many files"
+            raise zipfile.BadZipFile(message)
+        return self._member.read(size if size >= 0 else _DIRECTORY_BYTES)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._member, name)
+
+
+def _open_archive(source: Path | Callable[[], _InnerArchive], label: str) -> zipfile.ZipFile:
+    try:
+        return zipfile.ZipFile(source if isinstance(source, Path) else cast("IO[bytes]", source()))
+    except (*_READ_ERRORS, ValueError) as error:
+        if isinstance(error, OSError) and error.filename:
+            raise
+        message = f"{label} is no complete zip archive ({error}); download it again"
+        raise Malformed(message) from error
+
+
+def _describe_members(archive: zipfile.ZipFile, label: str, members: list[zipfile.ZipInfo]) -> list[ExportFile]:
+    return [
+        ExportFile(f"{label}/{name}", _strip_gz(name), member.file_size, partial(archive.open, member))
+        for member in members
+        if not _is_hidden(name := _parse_member_name(member))
+    ]
+
+
+def _parse_member_name(member: zipfile.ZipInfo) -> PurePosixPath:
+    return PurePosixPath(member.filename.replace("\\", "/"))
+
+
+def _select_portal_chats(paths: Sequence[PurePath]) -> Callable[[PurePath], bool]:
+    """Return a test that fails for all of a Privacy Portal's export but its chats: the rest may be about anybody."""
+    roots = {parent.parent for path in paths for parent in path.parents if parent.name == _PORTAL_FOLDER}
+
+    def is_wanted(path: PurePath) -> bool:
+        if roots.isdisjoint(path.parents):
+            return not any(map(_PORTAL_UPLOADS.match, path.parts))
+        is_chats = path.name.startswith("conversations") or path.match(f"{_PORTAL_CHATS}*.zip")
+        return is_chats and not any(part.startswith("Files_") for part in path.parts)
+
+    return is_wanted
 
 
 def _choose_files(files: list[ExportFile]) -> list[ExportFile]:

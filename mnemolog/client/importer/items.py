@@ -5,6 +5,19 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
+ORIGIN = "origin"
+"""Metadata of a note: a digest of its file's path. A note that this file no longer has is retired."""
+SkipCause = Literal["unseen", "deleted", "private", "subagent", "unknown role", "no text", "unknown form"]
+"""Why something is left out. The last three may mean that a file is not understood."""
+
+
+class Account(NamedTuple):
+    """Whose an item is at the product. `shared`: the export lists further accounts."""
+
+    id: str
+    address: str = ""
+    shared: bool = False
+
 
 @dataclass(frozen=True, slots=True)
 class ExportedMessage:
@@ -36,11 +49,15 @@ class Chat:
     title: str | None = None
     user: str = ""
     created: str | None = None
+    account: Account | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class ExportedMemory:
-    """A memory. `key` identifies it in a later import. `user` and `agent` are empty if the export has none."""
+    """A memory. `key` identifies it in a later import. `user` and `agent` are empty if the export has none.
+
+    `former_key` is the key under which an earlier release has stored it.
+    """
 
     key: str
     text: str
@@ -48,6 +65,9 @@ class ExportedMemory:
     agent: str = ""
     metadata: dict[str, Any] = field(default_factory=dict)
     created: str | None = None
+    expires: str | None = None
+    account: Account | None = None
+    former_key: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,13 +77,15 @@ class Skipped:
     count: int = 1
     file: str = ""
     role: str = ""
+    cause: SkipCause = "unseen"
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Something that cannot be imported: where it is, and why."""
+    """Something that cannot be imported: where it is, and why. A `summary` is about things that were `Skipped`."""
 
     detail: str
+    summary: bool = False
 
 
 class Record(NamedTuple):

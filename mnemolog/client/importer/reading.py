@@ -4,12 +4,23 @@ from __future__ import annotations
 
 import json
 import sqlite3
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, closing
-from itertools import groupby
-from pathlib import Path
+from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
+from itertools import groupby, islice
+from pathlib import Path, PurePath
 
-from mnemolog.client.importer.fields import ROLE_FIELDS, USER_FIELDS, Fields, Source, as_dict, find_name, find_role
+from mnemolog.client.importer.fields import (
+    ROLE_FIELDS,
+    USER_FIELDS,
+    Fields,
+    Source,
+    as_dict,
+    explain_skip,
+    find_name,
+    find_role,
+)
 from mnemolog.client.importer.files import NOTES, TABLES, ExportFile, find_files
 from mnemolog.client.importer.items import Chat, ExportedMemory, Item, Problem, Record, Skipped
 from mnemolog.client.importer.json_stream import JsonStream
@@ -17,22 +28,33 @@ from mnemolog.client.importer.readers import (
     FORMATS,
     Reader,
     RowReader,
+    TranscriptReader,
     chatgpt,
     claude,
     claude_code,
+    codex,
+    gemini_cli,
+    librechat,
     markdown,
     mcp_graph,
     mem0,
     messages,
+    open_webui,
 )
 from mnemolog.client.importer.tables import read_table
 from mnemolog.domain import text_files
 from mnemolog.domain.values.errors import Malformed
 
-READERS: tuple[Reader, ...] = (chatgpt, claude, messages, mem0, mcp_graph)
+READERS: tuple[Reader, ...] = (chatgpt, claude, librechat, open_webui, messages, mem0, mcp_graph)
 ROW_READERS: tuple[RowReader, ...] = (claude_code, messages)
+TRANSCRIPT_READERS: tuple[TranscriptReader, ...] = (codex, gemini_cli)
+_ALL_ROW_READERS = (*ROW_READERS, *TRANSCRIPT_READERS)
 _WRAPPERS = ("results", "conversations", "chats", "items", "data")
 _DEEPEST = 4
+_MOST_ACCOUNTS = 1_000_000
+_LISTED_ROLES = 5
+_MOST_SKIPS = 100
+_UNKNOWN = Skipped(cause="unknown form")
 
 
 def read_exports(
@@ -55,16 +77,68 @@ def read_exports(
                     on_progress(done, max(done, total))
 
         for path, files in exports.items():
-            understood = 0
+            understood = False
+            addresses = _read_addresses(files)
             for file in files:
-                before = understood
-                for item in _read_file(file, read_blocks(file), Source(file.path.stem, day_first)):
-                    understood += isinstance(item, Chat | ExportedMemory)
+                tally = _Tally()
+                source = Source(file.path.stem, day_first, addresses.get(file.path.parent, {}))
+                for item in _read_file(file, read_blocks(file), source):
+                    tally.add(item)
                     yield Problem(f"{file.label}: {item.detail}") if isinstance(item, Problem) else item
-                if understood == before and not file.named:
+                understood |= tally.understood
+                if tally.understood or file.named:
+                    yield from (Problem(f"{file.label}: {loss}", summary=True) for loss in tally.explain_losses())
+                else:
                     yield Skipped(0, file.label)
             if not understood:
                 yield Problem(f"{path}: no message or memory was found in it. These formats are read: {FORMATS}")
+
+
+class _Tally:
+    """Counts what a file gives and what is left out, to notice a file that is understood only in part."""
+
+    def __init__(self) -> None:
+        self.understood = False
+        self._kept = Counter[str]()
+        self._lost = Counter[tuple[str, str]]()
+
+    def add(self, item: Item) -> None:
+        match item:
+            case Chat():
+                self._kept.update(message.role for message in item.messages)
+            case ExportedMemory():
+                self._kept["memory"] += 1
+            case Skipped(cause="unknown role" | "no text" | "unknown form"):
+                self._lost[item.cause, item.role] += item.count
+                return
+            case _:  # What is left out at the export's own wish was understood.
+                if isinstance(item, Problem) or item.cause == "unseen":
+                    return
+        self.understood = True
+
+    def explain_losses(self) -> Iterator[str]:
+        """Yield a sentence for a role that is missing altogether, or else if most of the file is."""
+        missing = [(cause, role, n) for (cause, role), n in self._lost.most_common() if role and role not in self._kept]
+        for cause, role, count in missing[:_LISTED_ROLES]:
+            if cause == "unknown role":
+                yield f"left out {count:,} of the role {role!r}: rename it to user, assistant, system or tool"
+            else:
+                yield f"left out all {count:,} of the role {role!r}: no text was found in a field such as `content`"
+        if self.understood and not missing and self._lost.total() > self._kept.total():
+            total = self._lost.total() + self._kept.total()
+            yield f"left out {self._lost.total():,} of {total:,} records, because they have no role or no text"
+
+
+def _read_addresses(files: Iterable[ExportFile]) -> dict[PurePath, dict[str, str]]:
+    """Return the accounts that an export lists, by the folder of its files."""
+    addresses = {}
+    for file in files:
+        if file.path.name == "users.json":
+            with suppress(Malformed):  # This is reported when the file has its turn.
+                records = islice(JsonStream(text_files.decode_blocks(file.read_blocks())), _MOST_ACCOUNTS)
+                users = (record.value for record in records if isinstance(record, Record))
+                addresses[file.path.parent] = claude.read_addresses(users)
+    return addresses
 
 
 def _read_file(file: ExportFile, blocks: Iterator[bytes], source: Source) -> Iterator[Item]:
@@ -72,7 +146,9 @@ def _read_file(file: ExportFile, blocks: Iterator[bytes], source: Source) -> Ite
     try:
         if suffix in NOTES:
             lines = (text_files.check_line(line, number) for number, line in enumerate(text_files.lines(blocks), 1))
-            yield from markdown.read_notes(lines, source.stem)
+            yield from markdown.read_notes(lines, source.stem, str(Path(file.label.removesuffix(".gz")).resolve()))
+        elif suffix == ".zst":
+            yield Problem("it is packed with Zstandard; unpack a copy with `zstd -d`, and import that")
         elif suffix in TABLES:
             yield from read_records(read_table(text_files.lines(blocks)), source)
         else:
@@ -87,16 +163,18 @@ def read_records(records: Iterable[Record | Problem], source: Source) -> Iterato
     # SQLite moves to a file when it grows, and which does not outlive the process.
     with closing(sqlite3.connect("")) as rows:
         rows.execute("CREATE TABLE rows (reader, chat, place, fields)")
+        router = _Router(source, rows)
         for record in records:
             if isinstance(record, Problem):
                 yield record
                 continue
             for fields in _unwrap(record.value):
-                yield from _guard(record.place, _route_record(fields, record.place, source, rows))
+                yield from _guard(record.place, router.route(fields, record.place))
+        yield from router.list_skipped()
         ordered = rows.execute("SELECT * FROM rows ORDER BY reader, chat, rowid")
         for (reader, _), group in groupby(ordered, key=lambda row: row[:2]):
             places, chat = zip(*((place, json.loads(text)) for *_, place, text in group), strict=True)
-            yield from _guard(f"the conversation from {places[0]}", ROW_READERS[reader].read_rows(chat, source))
+            yield from _guard(f"the conversation from {places[0]}", _ALL_ROW_READERS[reader].read_rows(chat, source))
 
 
 def _unwrap(value: object, depth: int = 0) -> Iterator[Fields]:
@@ -114,17 +192,36 @@ def _unwrap(value: object, depth: int = 0) -> Iterator[Fields]:
             yield {**record, "user_id": owner} if owner and not find_name(record, *USER_FIELDS) else record
 
 
-def _route_record(fields: Fields, place: str, source: Source, rows: sqlite3.Connection) -> Iterator[Item]:
-    """Read a record, or keep it in `rows` until its conversation is complete."""
-    for reader in READERS:
-        if reader.accepts(fields):
-            yield from reader.read(fields, source)
-            return
-    for number, row_reader in enumerate(ROW_READERS):
-        if (chat := row_reader.find_chat(fields)) is not None:
-            rows.execute("INSERT INTO rows VALUES (?, ?, ?, ?)", (number, chat, place, json.dumps(fields)))
-            return
-    yield Skipped(role=find_name(fields, *ROLE_FIELDS)[:40])
+class _Router:
+    """Finds the reader for each record of a file."""
+
+    def __init__(self, source: Source, rows: sqlite3.Connection) -> None:
+        self._source = source
+        self._rows = rows
+        self._transcript: TranscriptReader | None = None
+        self._has_steps = False
+        self._skipped = Counter[Skipped]()
+
+    def route(self, fields: Fields, place: str) -> Iterator[Item]:
+        """Read a record, or keep it in `rows` until its conversation is complete."""
+        self._transcript = self._transcript or next((r for r in TRANSCRIPT_READERS if r.begins(fields)), None)
+        for reader in () if self._transcript else READERS:
+            if reader.accepts(fields):
+                yield from reader.read(fields, self._source)
+                return
+        for row_reader in (self._transcript,) if self._transcript else ROW_READERS:
+            if (chat := row_reader.find_chat(fields)) is not None:
+                row = (_ALL_ROW_READERS.index(row_reader), chat, place, json.dumps(fields))
+                self._rows.execute("INSERT INTO rows VALUES (?, ?, ?, ?)", row)
+                self._has_steps |= row_reader is not ROW_READERS[-1]
+                return
+        self._skipped[explain_skip(fields, *ROLE_FIELDS) if len(self._skipped) < _MOST_SKIPS else _UNKNOWN] += 1
+
+    def list_skipped(self) -> list[Skipped]:
+        """Return the records that no reader has taken. In an agent's transcript, they are its bookkeeping."""
+        if self._has_steps and self._skipped:
+            return [Skipped(self._skipped.total())]
+        return [replace(skipped, count=count) for skipped, count in self._skipped.items()]
 
 
 def _guard(place: str, items: Iterator[Item]) -> Iterator[Item]:

@@ -26,7 +26,7 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
     csv.field_size_limit(max(csv.field_size_limit(), _MAX_CELL))
     head = list(islice(lines, _TITLE_LINES))
     above, separator, columns = _find_header(head)
-    if set(columns).isdisjoint(ROLE_FIELDS):
+    if set(columns).isdisjoint(ROLE_FIELDS) or set(columns).isdisjoint(TEXT_FIELDS):
         columns[columns.index(next(name for name in _TEXT_COLUMNS if name in columns))] = "memory"
     body = (f"{line}\n" for line in chain(head[above:], lines))
     rows = csv.reader(body, delimiter=separator, skipinitialspace=True, strict=True)

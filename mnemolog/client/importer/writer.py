@@ -3,20 +3,21 @@
 1. A conversation grows by the messages that it lacks. If the stored one has gone another way, it is left alone, and the
    export's is stored beside it as `name/2`.
 2. A memory is known by its key. It follows the export until somebody corrects or retires it here.
-3. With `user`, nothing is stored of anybody else.
+3. A note that its file no longer has is retired, and so is a memory that has expired in the export.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict, deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from datetime import datetime
-from functools import partial
+from datetime import UTC, datetime
 from typing import Any
 
-from mnemolog.client.errors import Conflict, Invalid
-from mnemolog.client.importer.items import Chat, ExportedMemory, ExportedMessage, Item, Problem, Skipped
+from mnemolog.client.errors import Conflict, Invalid, NotFound
+from mnemolog.client.importer.items import ORIGIN, Chat, ExportedMemory, ExportedMessage, Item, Problem, Skipped
+from mnemolog.client.importer.owners import Owners
 from mnemolog.client.models import Entry, Message
 from mnemolog.client.synchronous import Memory
 from mnemolog.domain.integrity import canonical_json
@@ -26,6 +27,8 @@ from mnemolog.domain.values.schema import NAME_LIMIT
 AGENT = "assistant"
 IMPORTED_VERSION = "imported_version"
 """Metadata of a memory that an import has changed. Any later version is somebody's correction."""
+RETIRED_BY_IMPORT = "retired_by_import"
+"""Metadata of a memory that an import has retired. Unlike one that somebody has retired, it may come back."""
 MAX_LISTED = 100
 _BATCH, _BATCH_BYTES = 100, 1 << 19
 _PAGE = 1_000
@@ -37,7 +40,8 @@ class ImportReport:
     """What an export has, and how much of it is new.
 
     `skipped` had no visible text. `kept` memories differ from the export because they were changed here. `undated`
-    items got the time of the import. `failed` counts the `problems`; all lists end after `MAX_LISTED` entries.
+    items got the time of the import. `expired` memories and `private` conversations are left out at the export's wish.
+    `retired` memories are no longer in it. `failed` counts the `problems`; all lists end after `MAX_LISTED` entries.
     """
 
     conversations: int = 0
@@ -52,11 +56,19 @@ class ImportReport:
     problems: list[str] = field(default_factory=list)
     ignored_files: list[str] = field(default_factory=list)
     unknown_roles: list[str] = field(default_factory=list)
+    expired: int = 0
+    private: int = 0
+    retired: int = 0
+    notices: list[str] = field(default_factory=list)
 
     def add_skipped(self, item: Skipped) -> None:
         """Count something that is no message or memory."""
-        self.skipped += item.count
-        for name, names in ((item.file, self.ignored_files), (item.role, self.unknown_roles)):
+        if item.cause == "private":
+            self.private += item.count
+        else:
+            self.skipped += item.count
+        unknown_role = "" if item.cause == "no text" else item.role
+        for name, names in ((item.file, self.ignored_files), (unknown_role, self.unknown_roles)):
             if name and name not in names and len(names) < MAX_LISTED:
                 names.append(name)
 
@@ -78,30 +90,30 @@ def import_items(
 ) -> ImportReport:
     """Add what is new; with `write` false, only count it. Without a memory, everything is new.
 
-    `user` gets the items that name nobody, `user` or `from_user`. Without it, each item goes to the person it names.
+    `user` gets the items that name nobody, `user` or `from_user`, and all items if they name only one person. Without
+    `user`, each item goes to the person it names.
     `memory` may be a function, so that nothing is opened for a file without items. Raises Invalid, Unavailable.
     """
     writer = _Writer(memory, write=write)
     report = writer.report
-    others: Counter[str] = Counter()
-    for item in items:
+    owners = Owners(user, from_user)
+    read_whole = True
+    for item in owners.assign(items):
         if isinstance(item, Problem):
             report.add_problem(item.detail)
+            read_whole = False
         elif isinstance(item, Skipped):
             report.add_skipped(item)
-        elif not (owner := user or item.user) or item.user not in {"", from_user or owner}:
-            others[item.user] += 1
         elif isinstance(item, Chat):
-            writer.add_chat(replace(item, user=owner), agent or AGENT)
+            writer.add_chat(item, agent or AGENT)
         else:
-            writer.add_memory(replace(item, user=owner, agent=agent or item.agent or AGENT))
+            writer.add_memory(replace(item, agent=agent or item.agent or AGENT))
     writer.flush_memories()
-    for name, count in others.items():
-        report.add_problem(
-            f"left out {count:,} of user {name[:100]!r}: drop --user, or give --from-user if that is the same person"
-            if name
-            else f"left out {count:,} without a user: say whose they are, with --user"
-        )
+    if read_whole:  # Otherwise a note that seems to be gone may only be unreadable.
+        writer.retire_stale_notes()
+    for problem in owners.list_problems():
+        report.add_problem(problem)
+    report.notices += owners.list_notices()[:MAX_LISTED]
     return report
 
 
@@ -112,6 +124,9 @@ class _Writer:
         self._names: dict[tuple[str, str], _Names] = {}
         self._pending: dict[tuple[str, str, str], tuple[str, Row]] = {}
         self._retired: dict[tuple[str, str], set[str | None]] = {}
+        self._notes: set[tuple[str, str, str]] = set()
+        self._origins: set[tuple[str, str, str]] = set()
+        self._superseded: list[Entry] = []
         self.report = ImportReport()
 
     @property
@@ -152,43 +167,81 @@ class _Writer:
         raise AssertionError
 
     def add_memory(self, item: ExportedMemory) -> None:
-        self.report.memories += 1
-        identity, place = (item.user, item.agent, item.key), f"memory {item.key[:100]!r}"
+        identity = item.user, item.agent, item.key
+        place = f"memory {item.key[:100]!r}"
         if identity in self._pending or len(self._pending) == _BATCH:
             self.flush_memories()
+        if item.former_key:
+            self._notes.add(identity)
+            self._origins.add((item.user, item.agent, item.metadata[ORIGIN]))
+        has_expired = item.expires is not None and datetime.fromisoformat(item.expires) <= datetime.now(UTC)
+        self.report.memories += 1
+        self.report.expired += has_expired
         try:
-            stored = self._find_memory(item)
-            overruled = stored is None and self._is_retired(item)
+            row = self._plan_memory(item, has_expired=has_expired)
         except Invalid as error:
             self.report.add_problem(f"{place}: {error}")
             return
-        row = {name: getattr(item, name) for name in ("text", "user", "agent", "key", "metadata", "created")}
-        if stored is not None:
-            metadata = dict(stored.metadata)
-            overruled = metadata.pop(IMPORTED_VERSION, 1) != stored.version
-            if (stored.text, metadata) == (item.text, item.metadata):
-                return
-            row |= {"expected": stored.version, "metadata": item.metadata | {IMPORTED_VERSION: stored.version + 1}}
-        if overruled:
-            self.report.kept += 1
-        else:
+        if row is not None:
             self._pending[identity] = place, row
 
-    def _find_memory(self, item: ExportedMemory) -> Entry | None:
+    def _plan_memory(self, item: ExportedMemory, *, has_expired: bool) -> Row | None:
+        """Return what is to be written, or None. Raises Invalid."""
+        keys = [key for key in dict.fromkeys((item.key, item.former_key)) if key]
+        stored = next(filter(None, (self._find_memory(item, key) for key in keys)), None)
+        if stored is not None and not has_expired and _is_same(stored, item):
+            return None
+        if _is_corrected(stored) if stored else self._is_retired(item, keys):
+            self.report.kept += not has_expired
+            return None
+        if has_expired:
+            self._retire([stored] if stored else [])
+            return None
+        row = {name: getattr(item, name) for name in ("text", "user", "agent", "key", "metadata", "created", "expires")}
+        if stored is not None and stored.key == item.key:
+            row |= {"expected": stored.version, "metadata": item.metadata | {IMPORTED_VERSION: stored.version + 1}}
+        elif stored is not None:
+            self._superseded.append(stored)
+        return row
+
+    def _find_memory(self, item: ExportedMemory, key: str) -> Entry | None:
         if self._memory is None:
             return None
-        return next(iter(self._memory.list(user=item.user, agent=item.agent, key=item.key, limit=1)), None)
+        return next(iter(self._memory.list(user=item.user, agent=item.agent, key=key, limit=1)), None)
 
-    def _is_retired(self, item: ExportedMemory) -> bool:
+    def _is_retired(self, item: ExportedMemory, keys: Sequence[str]) -> bool:
+        """Tell whether somebody has retired the memory here."""
         owner = item.user, item.agent
-        if self._memory is not None and owner not in self._retired:
-            list_page = partial(self._memory.list, user=item.user, agent=item.agent, retired=True, limit=_PAGE)
-            page = list_page()
-            self._retired[owner] = {entry.key for entry in page}
-            while page.next:
-                page = list_page(after=page.next)
-                self._retired[owner].update(entry.key for entry in page)
-        return item.key in self._retired.get(owner, ())
+        if owner not in self._retired:
+            entries = self._list_memories(user=item.user, agent=item.agent, retired=True)
+            self._retired[owner] = {entry.key for entry in entries if RETIRED_BY_IMPORT not in entry.metadata}
+        return not self._retired[owner].isdisjoint(keys)
+
+    def _list_memories(self, **conditions: Any) -> Iterator[Entry]:
+        after = None
+        while self._memory is not None:
+            page = self._memory.list(limit=_PAGE, after=after, **conditions)
+            yield from page
+            if not (after := page.next):
+                return
+
+    def retire_stale_notes(self) -> None:
+        """Retire the notes that their files no longer have, unless somebody has corrected them here."""
+        stale = {entry.id: entry for entry in self._superseded}
+        for user, agent, origin in self._origins:
+            for entry in self._list_memories(user=user, agent=agent, where={ORIGIN: origin}):
+                if (user, agent, entry.key) not in self._notes and not _is_corrected(entry):
+                    stale[entry.id] = entry
+        self._retire(list(stale.values()))
+
+    def _retire(self, entries: Sequence[Entry]) -> None:
+        for entry in entries:
+            marks = {IMPORTED_VERSION: entry.version + 1, RETIRED_BY_IMPORT: True}
+            with suppress(Conflict, NotFound):  # Somebody is changing it just now, and has the last word.
+                if self._write and self._memory is not None:
+                    marked = self._memory.update(entry.id, metadata={**entry.metadata, **marks}, expected=entry.version)
+                    self._memory.retire(entry.id, expected=marked.version)
+                self.report.retired += 1
 
     def flush_memories(self) -> None:
         def add_missing(memory: Memory, batch: list[Row]) -> None:
@@ -255,6 +308,18 @@ class _Names:
             suffix = f"/{self._count}"
             self.free.append(self._name[: NAME_LIMIT - len(suffix)] + suffix)
             yield self.free[-1]
+
+
+def _is_corrected(stored: Entry) -> bool:
+    return bool(stored.metadata.get(IMPORTED_VERSION, 1) != stored.version)
+
+
+def _is_same(stored: Entry, item: ExportedMemory) -> bool:
+    """Tell whether a memory is as the export has it. A note may stand in several files, so only its text counts."""
+    metadata = {name: value for name, value in stored.metadata.items() if name != IMPORTED_VERSION}
+    is_known_note = bool(item.former_key) and ORIGIN in metadata
+    expires = datetime.fromisoformat(item.expires) if item.expires else None
+    return stored.text == item.text and (is_known_note or (metadata, stored.expires) == (item.metadata, expires))
 
 
 def _build_rows(chat: Chat) -> Iterator[Row]:

@@ -1,15 +1,20 @@
 """Exports as they are downloaded and saved: what is read from them, and what a repeated import stores."""
 
 import gzip
+import io
 import json
 import random
+import shutil
 import tracemalloc
 import uuid
 import zipfile
+from contextlib import suppress
+from hashlib import sha256
 
 import pytest
 
 from mnemolog import Memory
+from mnemolog.client.exports import collect_items
 from mnemolog.client.importer import Chat, ExportedMemory, Problem, files, import_items, json_stream, read_exports
 from mnemolog.client.importer.times import parse_time
 from mnemolog.domain.values.errors import Malformed
@@ -46,6 +51,35 @@ def chat(*texts, **about):
     return {"messages": [{"role": "user", "content": text} for text in texts], **about}
 
 
+def event(kind, wrapper="event_msg", **payload):
+    return {"timestamp": AT, "type": wrapper, "payload": {"type": kind, **payload}}
+
+
+def model_input(role, *texts):
+    return event("message", "response_item", role=role, content=[{"type": "input_text", "text": t} for t in texts])
+
+
+def queue(operation, **more):
+    return {"type": "queue-operation", "operation": operation, "sessionId": "s", **more}
+
+
+def librechat(name, parent, sender, text, *children, **more):
+    about = {"messageId": name, "parentMessageId": parent, "sender": sender, "isCreatedByUser": sender == "Ann"}
+    return {**about, "text": text, "children": list(children), **more}
+
+
+def gemini(name, kind, text, **more):
+    return {"id": name, "timestamp": AT, "type": kind, "content": text, **more}
+
+
+def pack(members):
+    with zipfile.ZipFile(packed := io.BytesIO(), "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, content in members.items():
+            archive.writestr(name, content if isinstance(content, str | bytes) else json.dumps(content))
+    return packed.getvalue()
+
+
+REFUSAL = "The user doesn't want to proceed with this tool use. To tell you how to proceed, the user said:\nUse make"
 MARKED = 'In \ue200entity\ue202["city","Köln"]\ue201. \ue200cite\ue202turn0search1\ue201'
 SAMPLES = {
     "chatgpt.json": (
@@ -73,7 +107,7 @@ SAMPLES = {
             },
             {"conversations_memory": "**Work**\n\nA nurse.", "project_memories": {"p": "Keeps bees."}},
         ],
-        ["a.txt:\nRome", "Yes", "A nurse.", "Keeps bees."],
+        ["a.txt:\nRome", "Yes", "Work: A nurse.", "Keeps bees."],
     ),
     "transcript.jsonl": (
         [
@@ -87,6 +121,100 @@ SAMPLES = {
             step("g", "f", "user", "A subtask", isSidechain=True),
         ],
         ["Fix it", "Done"],
+    ),
+    "typed.jsonl": (
+        [
+            {"type": "file-history-snapshot"},
+            step("a", None, "user", "<command-name>/review</command-name>\n <command-args>the\nlogin</command-args>"),
+            step("b", "a", "user", "<command-name>/exit</command-name>\n <command-args></command-args>"),
+            *(queue("enqueue", content="Draft"), queue("popAll", content="Draft")),
+            *(queue("enqueue", content="Only queued"), queue("remove")),
+            *(queue("enqueue", content="Attached"), queue("remove")),
+            step("c", "b", "attachment", None, attachment={"type": "queued_command", "prompt": "Attached"}),
+            queue("enqueue", content="<task-notification>done</task-notification>"),
+            step("d", "c", "user", [{"type": "tool_result", "is_error": True, "content": REFUSAL}]),
+            step("e", "d", "user", [{"type": "tool_result", "content": REFUSAL}]),
+            step("f", "e", "user", [], toolUseResult={"questions": [], "answers": {"Which port?": "8443"}}),
+            *(queue("enqueue", content="Next"), queue("dequeue"), step("g", "f", "user", "Next")),
+        ],
+        ["/review the\nlogin", "Only queued", "Attached", "Use make", "Which port?", "8443", "Next"],
+    ),
+    "codex.jsonl": (
+        [
+            event(None, "session_meta", id="s"),
+            model_input("user", "Rules of the project"),
+            *(model_input("user", "Fix it"), event("user_message", message="Tabs\n## My request for Codex:\nFix it")),
+            event("function_call_output", "response_item", output="listing"),
+            *(event("agent_message", message="Done"), model_input("assistant", "Done")),
+            *(event("user_message", message="Oops"), event("agent_message", message="Hm")),
+            event("thread_rolled_back", num_turns=1),
+            event("item_completed", item={"type": "UserMessage", "content": [{"type": "text", "text": "Thanks"}]}),
+        ],
+        ["Fix it", "Done", "Thanks"],
+    ),
+    "early-codex.jsonl": (
+        [
+            {"id": "s", "timestamp": AT, "instructions": None},
+            model_input("user", "<environment_context>cwd</environment_context>", "Fix it")["payload"],
+            model_input("assistant", "Done")["payload"],
+        ],
+        ["Fix it", "Done"],
+    ),
+    "gemini.json": (
+        {
+            "sessionId": "s",
+            "projectHash": "p",
+            "messages": [
+                gemini("a", "user", [{"text": "Explain @a and all its lines"}], displayContent="Explain @a"),
+                gemini("b", "info", "Update available"),
+                gemini("c", "gemini", "It sorts"),
+            ],
+        },
+        ["Explain @a", "It sorts"],
+    ),
+    "gemini.jsonl": (
+        [
+            {"sessionId": "s", "projectHash": "p"},
+            *(gemini("a", "user", "Port?"), gemini("b", "gemini", ""), gemini("b", "gemini", "8443")),
+            *(gemini("c", "user", "Oops"), gemini("d", "gemini", "Hm"), {"$rewindTo": "c"}, {"$set": {"summary": "x"}}),
+        ],
+        ["Port?", "8443"],
+    ),
+    "librechat.json": (
+        {
+            "conversationId": "c",
+            "messagesTree": [
+                librechat(
+                    *("a", "0", "Ann", "Port?"),
+                    librechat("b", "a", "Helper", "80"),
+                    librechat("c", "a", "Helper", "", content=[{"type": "think"}, {"type": "text", "text": "8443"}]),
+                )
+            ],
+        },
+        ["Port?", "8443"],
+    ),
+    "open-webui.json": (
+        [
+            {
+                "id": "c",
+                "user_id": "u1",
+                "chat": {
+                    "history": {
+                        "currentId": "b",
+                        "messages": {
+                            "a": {"role": "user", "content": "Port?"},
+                            "b": {
+                                "parentId": "a",
+                                "role": "assistant",
+                                "content": '<details type="reasoning">Or 80?</details>\n8443',
+                            },
+                            "c": {"parentId": "a", "role": "assistant", "content": "80"},
+                        },
+                    }
+                },
+            }
+        ],
+        ["Port?", "8443"],
     ),
     "mem0.json": ({"results": [{"id": "m", "memory": "Tea", "categories": ["food"], "created_at": AT}]}, ["Tea"]),
     "openmemory.json": (
@@ -112,7 +240,10 @@ SAMPLES = {
         ["Hi", "Yo"],
     ),
     "chat.csv": ('Chats;;\n\nRole;Content;Created At\nuser;"a; ""b""\nc";23.07.2024 10:30\n;;\n', ['a; "b"\nc']),
-    "notes.md": ("---\ntags: x\n---\n# Food\n- Tea\n  - green\n\nNo\nnuts\n", ["Tea\n  - green", "No\nnuts"]),
+    "notes.md": (
+        "---\ntags: x\n---\n# Food\n- Tea\n  - green\n\nNo\nnuts\n",
+        ["Food: Tea\n  - green", "Food: No\nnuts"],
+    ),
 }
 
 
@@ -302,3 +433,163 @@ def test_rows_of_another_person_never_go_to_the_user(memory, user, read):
     (problem,) = import_items(memory, rows, user=user, from_user="u1").problems
     assert "'bob'" in problem
     assert (list_chats(memory, user), memory.list(user=user), memory.list(user="bob")) == ([["Mine"]], [], [])
+
+
+def list_memories(memory, user):
+    return sorted(entry.text for entry in memory.list(user=user))
+
+
+def test_an_export_of_one_person_is_imported_under_any_name_with_a_notice(memory, user, read):
+    report = import_items(memory, read([{"memory": text, "user_id": "u-17"} for text in ("Rum", "Tea")]), user=user)
+    assert (report.problems, list_memories(memory, user)) == ([], ["Rum", "Tea"])
+    assert "only 'u-17'" in report.notices[0]
+
+
+def test_names_that_differ_only_in_case_get_a_warning(read):
+    report = import_items(None, read([{"memory": "Tea", "user": name} for name in ("Ann", "ann", "bob")]))
+    assert report.notices == ["'Ann' and 'ann' differ only in case, and count as different people"]
+
+
+@pytest.mark.parametrize("from_user", [None, "id-ann", "Ann@example.org"])
+@pytest.mark.parametrize("authors", [("ann", "bob"), ("bob",)])
+def test_a_teams_export_gives_nobody_anothers_data(memory, user, read, from_user, authors):
+    export = {
+        "users.json": [{"uuid": f"id-{name}", "email_address": f"{name}@example.org"} for name in ("ann", "bob")],
+        "conversations.json": [
+            {"uuid": name, "account": {"uuid": f"id-{name}"}, "chat_messages": [claude("a", "", "human", name)]}
+            for name in authors
+        ],
+        "memories.json": [{"account_uuid": f"id-{name}", "conversations_memory": name} for name in authors],
+    }
+    report = import_items(memory, read(pack(export), "export.zip"), user=user, from_user=from_user)
+    mine = ["ann"] if from_user and "ann" in authors else []
+    assert (list_chats(memory, user), list_memories(memory, user)) == ([mine] if mine else [], mine)
+    assert "'bob@example.org'" in report.problems[-1]
+    assert "--from-user" in report.problems[-1]
+
+
+def test_an_administrators_export_of_open_webui_needs_the_account(read):
+    (first,), _ = SAMPLES["open-webui.json"]
+    items = read([first, {**first, "id": "d", "user_id": "u2"}])
+    assert [import_items(None, items, user="ann", from_user=name).conversations for name in (None, "u2")] == [0, 1]
+    assert "--user" in import_items(None, items).problems[0]
+
+
+@pytest.mark.parametrize(
+    ("notes", "texts"),
+    [
+        (
+            "# Ann\n## Likes\n- Figs\n## Allergic to:\n- Nuts\n# Bob\nRuns.",
+            ["Ann / Likes: Figs", "Ann / Allergic to: Nuts", "Bob: Runs."],
+        ),
+        ("Never do this:\n\n1. Push\n\n2. Drop\n\nThanks.", ["Never do this: Push", "Never do this: Drop", "Thanks."]),
+        ("Avoid\n- Milk\n\n  Even in tea.", ["Avoid: Milk\n\n  Even in tea."]),
+        ("Allergies\n---\nNuts.\n\n- Has a pen", ["Allergies: Nuts.", "Allergies: Has a pen"]),
+        ("Never run:\n\n```\n# all\n\n- rm\n```", ["Never run: ```\n# all\n\n- rm\n```"]),
+        ("To do:\n# Later\n- Sleep", ["To do:", "Later: Sleep"]),
+    ],
+)
+def test_a_note_keeps_its_headings_and_its_introduction(read, notes, texts):
+    assert list_texts(read(notes, "notes.md")) == texts
+
+
+def test_notes_follow_their_file_and_leave_corrections_and_other_files_alone(memory, user, read, tmp_path):
+    def import_notes(*lines, name="MEMORY.md", **options):
+        report = import_items(memory, read("".join(f"- {line}\n" for line in lines), name), user=user, **options)
+        return report.new_memories, report.retired, list_memories(memory, user)
+
+    (tmp_path / "other").mkdir()
+    import_notes("Elsewhere", name="other/MEMORY.md")
+    assert import_notes("Bonn", "Tea") == (2, 0, ["Bonn", "Elsewhere", "Tea"])
+    assert import_notes("Ulm", "Tea", write=False) == (1, 1, ["Bonn", "Elsewhere", "Tea"])
+    assert import_notes("Ulm", "Tea") == (1, 1, ["Elsewhere", "Tea", "Ulm"])
+    memory.update(next(entry.id for entry in memory.list(user=user) if entry.text == "Tea"), text="Green tea")
+    assert import_notes("Bonn") == (1, 1, ["Bonn", "Elsewhere", "Green tea"])
+    assert import_notes("Bonn") == (0, 0, ["Bonn", "Elsewhere", "Green tea"])
+    assert import_items(memory, read(b"- K\xf6ln\n- Bonn", "MEMORY.md"), user=user).retired == 0
+
+
+def test_notes_of_an_earlier_release_get_their_headings_unless_they_were_changed_here(memory, user, read):
+    items = read("# Allergic to\n- Nuts\n- Figs\n- Milk", "notes.md")
+    _, figs, milk = (
+        memory.add(text, user=user, key=f"notes/{sha256(f'Allergic to{text}'.encode()).hexdigest()[:12]}")
+        for text in ("Nuts", "Figs", "Milk")
+    )
+    memory.update(figs.id, text="Dried figs")
+    memory.retire(milk.id)
+    import_items(memory, items, user=user)
+    assert list_memories(memory, user) == ["Allergic to: Nuts", "Dried figs"]
+
+
+def test_expiry_and_do_not_remember_are_honoured(memory, user, read):
+    rows = [{"id": "a", "memory": "At the hotel"}, {"id": "b", "memory": "On leave", "expiration_date": "2199-06-08"}]
+    import_items(memory, read(rows), user=user)
+    rows[0]["expiration_date"] = "2025-06-08"
+    for _ in range(2):
+        report = import_items(
+            memory, read([*rows, chatgpt(("user", "Hush")) | {"is_do_not_remember": True}]), user=user
+        )
+        assert (report.new_memories, report.expired, report.private, report.problems) == (0, 1, 1, [])
+    assert [(entry.text, entry.expires.day) for entry in memory.list(user=user)] == [("On leave", 9)]
+    assert list_chats(memory, user) == []
+
+
+@pytest.mark.parametrize(
+    ("export", "reason"),
+    [
+        (
+            {"messages": [{"role": "user", "content": "Hi"}, {"role": "Llama", "content": "Yo"}]},
+            "1 of the role 'Llama'",
+        ),
+        ([{"sender": "user", "text": "Hi"}, {"sender": "Eliza", "text": "Yo"}], "1 of the role 'Eliza'"),
+        ([{"role": "user", "content": "Hi"}, {"role": "assistant", "reply": "Yo"}], "all 1 of the role 'assistant'"),
+        ([{"memory": "Tea"}, {"note": "Rum"}, {"note": "Gin"}], "2 of 3 records"),
+    ],
+)
+def test_a_lost_role_or_most_of_a_file_is_an_error(read, export, reason):
+    (problem,) = import_items(None, read(export), user="ann").problems
+    assert reason in problem
+    assert collect_items(read(export)).skipped  # Released programs only get the count.
+
+
+def portal(chats):
+    return {
+        "User Online Activity/Conversations_u-chatgpt-0001.zip": chats,
+        "User Online Activity/Files_u-files-0001.zip": pack({"staff.md": "- Bob has asthma."}),
+        "Financial/payments.csv": "note,sum\nPlus,20",
+    }
+
+
+def test_of_the_privacy_portals_archive_only_the_chats_are_read(read, tmp_path):
+    chats = pack({"conversations-000.json": [chatgpt(("user", "Tea"))], "file-1.md": "An upload"})
+    assert list_texts(read(pack(portal(chats)), "export.zip")) == ["Tea"]
+    shutil.unpack_archive(tmp_path / "export.zip", unpacked := tmp_path / "unpacked")
+    assert list_texts(read_exports([unpacked])) == ["Tea"]
+    for inner in list(unpacked.rglob("*.zip")):
+        shutil.unpack_archive(inner, inner.with_suffix(""))
+        inner.unlink()
+    assert list_texts(read_exports([unpacked])) == ["Tea"]
+
+
+@pytest.mark.parametrize(
+    ("chats", "reason"),
+    [
+        (pack({"conversations.json": " " * 200_000}), "unpacks to more"),
+        (bytes(200_000), "unpacks to more"),
+        (pack({f"{n}.png": "" for n in range(500)}), "too many files"),
+        (b"no archive", "no complete zip"),
+    ],
+    ids=["text", "archive", "directory", "damaged"],
+)
+def test_an_archive_within_an_archive_has_the_same_limits(read, monkeypatch, chats, reason):
+    monkeypatch.setattr(files, "MAX_UNPACKED", 100_000)
+    monkeypatch.setattr(files, "_DIRECTORY_BYTES", 10_000)
+    with pytest.raises(Malformed, match=reason):
+        read(pack(portal(chats)), "export.zip")
+
+
+def test_a_damaged_archive_within_an_archive_gives_items_or_an_error(read):
+    chance, chats = random.Random(0), pack({"conversations.json": [chatgpt(("user", "Tea"))]})
+    for _ in range(200):
+        with suppress(Malformed):
+            assert read(pack(portal(changed(chats, chance))), "export.zip")

@@ -8,7 +8,10 @@ from typing import Protocol
 from mnemolog.client.importer.fields import Fields, Source
 from mnemolog.client.importer.items import Item
 
-FORMATS = "ChatGPT, Claude, Claude Code, Mem0, OpenMemory, MCP's memory.jsonl, ShareGPT, JSON messages, CSV, Markdown"
+FORMATS = (
+    "ChatGPT, Claude, Claude Code, Codex, Gemini CLI, LibreChat, Open WebUI, Mem0, OpenMemory, MCP's memory.jsonl, "
+    "ShareGPT, JSON messages, CSV, Markdown"
+)
 
 
 class Reader(Protocol):
@@ -32,4 +35,12 @@ class RowReader(Protocol):
 
     def read_rows(self, rows: Sequence[Fields], source: Source) -> Iterator[Item]:
         """Yield the conversation in these records. Raises Malformed."""
+        ...
+
+
+class TranscriptReader(RowReader, Protocol):
+    """A format that is told by its header. All further records of the file are its own, whatever they look like."""
+
+    def begins(self, record: Fields) -> bool:
+        """Tell whether a record is such a header."""
         ...

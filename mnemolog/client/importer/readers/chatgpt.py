@@ -19,7 +19,7 @@ from mnemolog.client.importer.fields import (
     parse_message,
     trace_branch,
 )
-from mnemolog.client.importer.items import ExportedMessage, Item
+from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
 _VISIBLE = (None, "text", "multimodal_text")
 _MARK = re.compile("( ?)\ue200([^\ue200\ue201]*)\ue201")
@@ -34,7 +34,9 @@ def accepts(record: Fields) -> bool:
 
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
-    """Yield the branch that was shown last."""
+    """Yield the branch that was shown last, unless the person has asked ChatGPT not to remember the conversation."""
+    if record.get("is_do_not_remember") or record.get("is_temporary_chat"):
+        return iter([Skipped(cause="private")])
     nodes = {name: as_dict(node) for name, node in record["mapping"].items()}
     last = find_name(record, "current_node")
     if last not in nodes:
@@ -45,7 +47,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     return build_chat(record, [_parse_visible(message, source) for message in messages], source)
 
 
-def _parse_visible(message: Fields, source: Source) -> ExportedMessage | None:
+def _parse_visible(message: Fields, source: Source) -> ExportedMessage | Skipped:
     visible = (
         find_role(message) in {"user", "assistant"}
         and message.get("recipient") in (None, "all")
@@ -53,7 +55,7 @@ def _parse_visible(message: Fields, source: Source) -> ExportedMessage | None:
         and as_dict(message.get("content")).get("content_type") in _VISIBLE
         and not as_dict(message.get("metadata")).get("is_visually_hidden_from_conversation")
     )
-    return parse_message(message, source, _remove_marks) if visible else None
+    return parse_message(message, source, _remove_marks) if visible else Skipped()
 
 
 def _remove_marks(text: str) -> str:

@@ -1,22 +1,27 @@
-"""Claude's export: `conversations.json` with all branches of each chat, and `memories.json`."""
+"""Claude's export: `conversations.json` with all branches of each chat, and `memories.json`.
+
+A team can only export all its members at once. `users.json` lists them.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import chain
 
 from mnemolog.client.importer.fields import (
     Fields,
     Source,
     as_dict,
     as_list,
+    assign_account,
     build_chat,
     extract_text,
     find_name,
     parse_message,
     trace_branch,
 )
-from mnemolog.client.importer.items import ExportedMessage, Item
+from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 from mnemolog.client.importer.readers.markdown import read_notes
 
 _PLACEHOLDER = re.compile(r"(?:```\n)?This block is not supported on your current device yet\.(?:\n```)?\n*")
@@ -30,6 +35,16 @@ def accepts(record: Fields) -> bool:
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
     """Yield the current branch of a chat, or each paragraph of the memories."""
+    account_id = find_name(as_dict(record.get("account")), "uuid") or find_name(record, "account_uuid")
+    return assign_account(chain(_read_chat(record, source), _read_memories(record, account_id)), account_id, source)
+
+
+def read_addresses(users: Iterable[object]) -> dict[str, str]:
+    """Return the addresses in `users.json` by the ids of their accounts."""
+    return {find_name(user, "uuid"): find_name(user, "email_address") for user in map(as_dict, users) if "uuid" in user}
+
+
+def _read_chat(record: Fields, source: Source) -> Iterator[Item]:
     messages: list[Fields] = [as_dict(one) for one in as_list(record.get("chat_messages"))]
     nodes = {find_name(one, "uuid"): one for one in messages}
     if all(find_name(one, _PARENT) for one in messages[1:]) and any(
@@ -41,14 +56,18 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
             last = max(reversed(nodes), key=lambda name: (name not in parents, source.find_time(nodes[name]) or ""))
         messages = trace_branch(nodes, last, _PARENT)
     yield from build_chat(record, [_parse_with_attachments(one, source) for one in messages], source)
-    yield from read_notes(extract_text(record.get("conversations_memory")).splitlines(), "claude")
-    for project, text in as_dict(record.get("project_memories")).items():
-        yield from read_notes(extract_text(text).splitlines(), f"claude/{project}")
+
+
+def _read_memories(record: Fields, account_id: str) -> Iterator[Item]:
+    texts = {"claude": record.get("conversations_memory")}
+    texts |= {f"claude/{project}": text for project, text in as_dict(record.get("project_memories")).items()}
     for file in map(as_dict, as_list(record.get("memory_files"))):
-        yield from read_notes(extract_text(file.get("content")).splitlines(), f"claude/{find_name(file, 'path')}")
+        texts[f"claude/{find_name(file, 'path')}"] = file.get("content")
+    for name, text in texts.items():
+        yield from read_notes(extract_text(text).splitlines(), name, f"{account_id}/{name}")
 
 
-def _parse_with_attachments(message: Fields, source: Source) -> ExportedMessage | None:
+def _parse_with_attachments(message: Fields, source: Source) -> ExportedMessage | Skipped:
     attachments = [
         f"{find_name(file, 'file_name') or 'Attachment'}:\n{text}"
         for file in map(as_dict, as_list(message.get("attachments")))

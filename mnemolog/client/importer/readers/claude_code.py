@@ -1,61 +1,128 @@
-"""Claude Code's transcripts in `~/.claude/projects`: a line for each step, linked to the step before it."""
+"""Claude Code's transcripts in `~/.claude/projects`: a line for each step, linked to the step before it.
+
+The person types more than prompts: words while Claude works, arguments of commands, answers to questions, and reasons
+for refusing a step. Each has its own form.
+"""
 
 from __future__ import annotations
 
 import re
+from collections import deque
 from collections.abc import Iterator, Sequence
 
 from mnemolog.client.importer.fields import (
     Fields,
     Source,
     as_dict,
+    as_list,
     build_chat,
+    extract_text,
     find_name,
     parse_message,
 )
-from mnemolog.client.importer.items import ExportedMessage, Item
+from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
 _TAGS = r"system-reminder|(?:local-)?command-[a-z]+|ide_[a-z_]+|bash-std[a-z]+|task-notification"
 _INJECTED = re.compile(
     rf"^\s{{0,40}}<({_TAGS})>.*?(?:</\1>|\Z)|^\[Request interrupted by user[^\]\n]*\]", re.DOTALL | re.MULTILINE
 )
+_COMMAND = re.compile(
+    r"(?:<command-message>[^<]*</command-message>\s*)?<command-name>([^<]*)</command-name>\s*"
+    r"(?:<command-message>[^<]*</command-message>\s*)?<command-args>(.+)</command-args>",
+    re.DOTALL,
+)
+_BARE_COMMAND = re.compile(r"/[\w:-]+")
+_REFUSAL = re.compile(r"The user doesn't want to [^\n]*the user said:\s*(.+)", re.DOTALL)
 _INTERNAL = ("isMeta", "isCompactSummary", "isApiErrorMessage")
 _TITLES = ("customTitle", "aiTitle", "summary")
+_QUEUE = "queue-operation"
+_QUEUE_LENGTH = 20
 
 
 def find_chat(record: Fields) -> str | None:
     """Return the same for all lines of a transcript, as a title's line need not name its session."""
     step = "parentUuid" in record or ("type" in record and isinstance(record.get("message"), dict))
-    return "" if step or record.get("type") in ("summary", "custom-title", "ai-title") else None
+    return "" if step or record.get("type") in ("summary", "custom-title", "ai-title", _QUEUE) else None
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
     """Yield what the person typed and read in each session, without what they have rewound."""
     sessions: dict[str, list[Fields]] = {}
     for row in rows:
-        if ("message" in row or "uuid" in row) and not row.get("isSidechain"):
+        if ("message" in row or "uuid" in row or row.get("type") == _QUEUE) and not row.get("isSidechain"):
             sessions.setdefault(find_name(row, "sessionId"), []).append(row)
     title = next((find_name(row, field) for field in _TITLES for row in reversed(rows) if field in row), "")
     for name, steps in sessions.items():
         yield from build_chat({"id": name, "title": title}, list(_parse_current(steps, source)), source)
 
 
-def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[ExportedMessage | None]:
+def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[ExportedMessage | Skipped]:
+    parsed = [_parse_step(step, source) for step in steps]
     # Parallel tools fork the tree, too. Only a second prompt at the same step ends a branch.
-    parsed = [(step, _parse_step(step, source)) for step in steps]
-    prompts = {find_name(step, "parentUuid"): step for step, message in parsed if message and message.role == "user"}
+    prompts = [n for n, message in enumerate(parsed) if isinstance(message, ExportedMessage) and message.role == "user"]
+    last_prompts = {find_name(steps[n], "parentUuid"): n for n in prompts}
+    replaced = set(prompts).difference(last_prompts.values())
+    interjections = _find_interjections(steps)
     rewound: set[str] = set()
-    for step, message in parsed:
-        parent = find_name(step, "parentUuid")
-        if parent and (parent in rewound or (message and message.role == "user" and prompts[parent] is not step)):
+    is_rewound = False
+    for n, (step, message) in enumerate(zip(steps, parsed, strict=True)):
+        if step.get("type") != _QUEUE:  # The queue is outside the tree, and shares the fate of the step before it.
+            parent = find_name(step, "parentUuid")
+            is_rewound = bool(parent) and (parent in rewound or n in replaced)
+        if is_rewound:
             rewound.add(find_name(step, "uuid"))
-        else:
+            continue
+        asides = [("user", interjections[n])] if n in interjections else list(_find_asides(step))
+        for role, text in asides:
+            yield parse_message({"role": role, "text": text, "timestamp": step.get("timestamp")}, source, _clean)
+        if isinstance(message, ExportedMessage) or not asides:
             yield message
 
 
-def _parse_step(step: Fields, source: Source) -> ExportedMessage | None:
+def _parse_step(step: Fields, source: Source) -> ExportedMessage | Skipped:
     message = as_dict(step.get("message"))
     if any(map(step.get, _INTERNAL)) or message.get("model") == "<synthetic>":
-        return None
-    fields = {**message, "timestamp": step.get("timestamp")}
-    return parse_message(fields, source, lambda text: _INJECTED.sub("", text).strip())
+        return Skipped()
+    return parse_message({**message, "timestamp": step.get("timestamp")}, source, _clean)
+
+
+def _clean(text: str) -> str:
+    return _INJECTED.sub("", text).strip()
+
+
+def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
+    """Yield the roles and texts of what a step has outside a plain message."""
+    attachment = as_dict(step.get("attachment"))
+    if any(map(step.get, _INTERNAL)) or attachment.get("isMeta") or as_dict(step.get("message")).get("model"):
+        return
+    if attachment.get("type") == "queued_command" and attachment.get("commandMode") in (None, "prompt"):
+        yield "user", extract_text(attachment.get("prompt"))
+    content = as_dict(step.get("message")).get("content") or step.get("content")
+    if command := _COMMAND.match(extract_text(content).lstrip()):
+        yield "user", f"{command[1]} {command[2]}"
+    for part in map(as_dict, as_list(content)):
+        if part.get("is_error") and (refusal := _REFUSAL.match(extract_text(part.get("content")))):
+            yield "user", refusal[1]
+    result = as_dict(step.get("toolUseResult"))
+    for question, answer in as_dict(result.get("answers") if "questions" in result else None).items():
+        notes = as_dict(as_dict(result.get("annotations")).get(question)).get("notes")
+        yield "assistant", question
+        yield "user", extract_text([answer, notes])
+
+
+def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
+    """Return, by their places, the texts that were typed during work and that no later step has."""
+    queued: dict[int, str] = {}
+    recent: deque[int] = deque(maxlen=_QUEUE_LENGTH)
+    for n, step in enumerate(steps):
+        text = extract_text(step.get("content") or as_dict(step.get("message")).get("content")).strip()
+        if step.get("operation") == "enqueue" and _clean(text):
+            queued[n] = text
+            recent.append(n)
+        elif recent and (step.get("operation") == "popAll" or step.get("type") in ("user", "attachment", "system")):
+            # The person has taken a text back to edit it, or it has become a step, perhaps joined with others.
+            lines = "\n".join(["", text, *(aside.strip() for _, aside in _find_asides(step)), ""])
+            for place in [place for place in recent if f"\n{queued[place]}\n" in lines]:
+                recent.remove(place)
+                del queued[place]
+    return {place: text for place, text in queued.items() if not _BARE_COMMAND.fullmatch(text)}

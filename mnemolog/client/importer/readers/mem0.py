@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from datetime import datetime, timedelta
 
 from mnemolog.client.importer.fields import (
     TIME_FIELDS,
@@ -19,6 +21,9 @@ from mnemolog.client.importer.items import ExportedMemory, Item, Skipped
 
 _READ = {"id", "memory", "content", "text", "agent_id", "agent", *USER_FIELDS, *TIME_FIELDS}
 _BOOKKEEPING = {"hash", "score", "updated_at", "state", "category_ids", "structured_attributes", "embedding", "vector"}
+_NEVER = "2199-12-31"
+"""Databases write a far day for never, and mnemolog stores no expiry beyond this one."""
+_EXPIRY_FIELDS = ("expiration_date", "expires_at", "expires", "expiresAt", "expiry", "valid_until")
 
 
 def accepts(record: Fields) -> bool:
@@ -46,8 +51,10 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
 
 def _parse_memory(row: Fields, source: Source) -> Item:
     text = find_name(row, "memory", "content", "text")
-    if not text or row.get("state") in ("deleted", "archived", "paused") or row.get("event") == "DELETE":
-        return Skipped()
+    if row.get("state") in ("deleted", "archived", "paused") or row.get("event") == "DELETE":
+        return Skipped(cause="deleted")
+    if not text:
+        return Skipped(cause="no text")
     metadata = {
         name: value
         for name, value in row.items()
@@ -64,4 +71,16 @@ def _parse_memory(row: Fields, source: Source) -> Item:
         find_name(row, "agent_id", "agent"),
         metadata,
         source.find_time(row, (*TIME_FIELDS, "updated_at")),
+        _find_expiry({**metadata, **row}, source),
     )
+
+
+def _find_expiry(fields: Fields, source: Source) -> str | None:
+    """Return when a memory expires. A day lasts to its end."""
+    for name in _EXPIRY_FIELDS:
+        if time := source.find_time(fields, [name]):
+            is_day = time.endswith("T00:00:00+00:00") and not re.search(r"\d:\d|\d{9}", str(fields[name]))
+            if time >= _NEVER:
+                return None
+            return (datetime.fromisoformat(time) + timedelta(days=is_day)).isoformat()
+    return None

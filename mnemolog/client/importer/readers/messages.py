@@ -18,7 +18,7 @@ from mnemolog.client.importer.fields import (
     find_role,
     parse_message,
 )
-from mnemolog.client.importer.items import Chat, ExportedMessage, Item
+from mnemolog.client.importer.items import Chat, ExportedMessage, Item, Skipped
 
 
 def accepts(record: Fields) -> bool:
@@ -28,7 +28,7 @@ def accepts(record: Fields) -> bool:
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
     """Yield the conversation. If its messages name several people, each gets their own part."""
-    parts: dict[str, list[ExportedMessage | None]] = {}
+    parts: dict[str, list[ExportedMessage | Skipped]] = {}
     turns = [as_dict(one) for one in _find_turns(record) or as_list(record.get("messages"))]
     speakers = [find_name(one, *USER_FIELDS) if find_role(one) == "user" else "" for one in turns]
     named = (find_name(one, *USER_FIELDS) for one in turns)

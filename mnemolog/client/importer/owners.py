@@ -1,0 +1,95 @@
+"""Decide whose each item of an export is. Nobody gets what the export says is another's.
+
+An export that names one person may call them anything, so it is imported under the name that the caller gives. That it
+names no second person is only known at its end. Until then its items wait in a file without a name.
+"""
+
+from __future__ import annotations
+
+import pickle
+import tempfile
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item
+
+_WAITING_BYTES = 1 << 20
+_NAME_CHARACTERS = 100
+_NOBODY = Account("")
+
+
+class Owners:
+    """Gives items to `user`, whom the export may call `from_user`; without `user`, to the people that they name."""
+
+    def __init__(self, user: str | None, from_user: str | None) -> None:
+        self._user = user
+        self._from_user = from_user
+        self._named: set[Account] = set()
+        self._left_out = Counter[Account]()
+        self._renamed: Account | None = None
+
+    def assign(self, items: Iterable[Item]) -> Iterator[Item]:
+        """Yield the items, each with its person, but not those of somebody else."""
+        with tempfile.SpooledTemporaryFile(_WAITING_BYTES) as waiting:
+            for item in items:
+                if not isinstance(item, Chat | ExportedMemory):
+                    yield item
+                    continue
+                owner = Account(item.user) if item.user else item.account or _NOBODY
+                if owner != _NOBODY:
+                    self._named.add(owner)
+                if (person := self._user or item.user) and self._is_wanted(owner):
+                    yield replace(item, user=person)
+                    continue
+                self._left_out[owner] += 1
+                if self._find_only_person():
+                    pickle.dump(item, waiting)
+            self._renamed = self._find_only_person()
+            waiting.seek(0)
+            for _ in range(self._left_out.pop(self._renamed) if self._renamed else 0):
+                yield replace(pickle.load(waiting), user=self._user)  # noqa: S301 -- written just above
+
+    def list_problems(self) -> list[str]:
+        """Return a sentence for each person whose items were left out."""
+        if not self._user:
+            count = self._left_out.total()
+            return [f"left out {count:,} without a user: say whose they are, with --user"] if count else []
+        return [
+            f"left out {count:,} of user {_describe(owner)}: if that is {self._user[:_NAME_CHARACTERS]!r},"
+            " say so with --from-user"
+            if owner.id
+            else f"left out {count:,} without a user: the export has several people, and does not say whose these are"
+            for owner, count in self._left_out.items()
+        ]
+
+    def list_notices(self) -> list[str]:
+        """Return what the caller should know about the names."""
+        spellings = defaultdict(list)
+        for name in sorted({owner.id[:_NAME_CHARACTERS] for owner in self._named}):
+            spellings[name.casefold()].append(repr(name))
+        notices = [
+            f"{' and '.join(names)} differ only in case, and count as different people"
+            for names in spellings.values()
+            if len(names) > 1
+        ]
+        if self._renamed:
+            notices.append(f"the export names only {_describe(self._renamed)}, who is imported as {self._user!r}")
+        return notices
+
+    def _is_wanted(self, owner: Account) -> bool:
+        wanted = self._from_user or self._user
+        if not wanted or owner == _NOBODY:
+            return True
+        return wanted == owner.id or (bool(owner.address) and wanted.casefold() == owner.address.casefold())
+
+    def _find_only_person(self) -> Account | None:
+        """Return the person whose items were left out, if the export names nobody else so far."""
+        if not self._user or self._from_user or len(self._named) != 1:
+            return None
+        (owner,) = self._named
+        return owner if owner in self._left_out and not owner.shared else None
+
+
+def _describe(owner: Account) -> str:
+    return repr((owner.address or owner.id)[:_NAME_CHARACTERS])

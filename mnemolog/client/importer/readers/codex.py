@@ -1,0 +1,76 @@
+"""Codex's transcripts in `~/.codex/sessions`.
+
+A message stands there twice: as the person saw it, in an event, and as the model got it, among much that nobody typed.
+The events are read. Early versions have none.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from mnemolog.client.importer.fields import Fields, Source, as_dict, build_chat, extract_text, find_name
+from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
+
+_EVENT_ROLES = {
+    "user_message": "user",
+    "UserMessage": "user",
+    "agent_message": "assistant",
+    "AgentMessage": "assistant",
+}
+_ROLLBACK = "thread_rolled_back"
+_INJECTED = re.compile(r"\s*(?:<[a-z]+(?:[_ ][a-z]+)+[ >]|</?(?:image|skill)\b|# AGENTS\.md instructions)")
+_REQUEST = re.compile(r"^## My request(?: for Codex)?:$", re.MULTILINE)
+
+
+def begins(record: Fields) -> bool:
+    """Tell whether a record is the first line of a transcript."""
+    early = record.keys() - {"git"} == {"id", "timestamp", "instructions"}
+    return early or (record.get("type") == "session_meta" and "payload" in record)
+
+
+def find_chat(record: Fields) -> str | None:
+    """Return the same for all lines that matter, and None for the work of tools."""
+    matters = begins(record) or find_name(_find_payload(record), "type") in {"message", _ROLLBACK, *_EVENT_ROLES}
+    return "" if matters else None
+
+
+def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
+    """Yield what the person typed and read, without the turns that they have rolled back."""
+    about = _find_payload(rows[0])
+    if "subagent" in as_dict(about.get("source")):  # Its prompts are another agent's.
+        yield Skipped(len(rows), cause="subagent")
+        return
+    roles_with_events = {_EVENT_ROLES.get(find_name(_find_payload(row), "type")) for row in rows}
+    messages: list[ExportedMessage] = []
+    for row in rows[1:]:
+        payload = _find_payload(row)
+        kind = find_name(payload, "type")
+        role = _EVENT_ROLES.get(kind) or find_name(payload, "role")
+        is_speech = kind in _EVENT_ROLES or role in {"user", "assistant"} - roles_with_events
+        if kind == _ROLLBACK:
+            _roll_back(messages, payload.get("num_turns"))
+        elif is_speech and (text := _extract_speech(payload, role)):
+            messages.append(ExportedMessage(role, text, source.find_time(row)))
+    yield from build_chat({"id": about.get("id"), "timestamp": about.get("timestamp")}, messages, source)
+
+
+def _find_payload(record: Fields) -> Fields:
+    payload = as_dict(record.get("payload")) or record
+    return as_dict(payload.get("item")) if payload.get("type") == "item_completed" else payload
+
+
+def _extract_speech(payload: Fields, role: str) -> str:
+    content = payload.get("message") or payload.get("content")
+    texts = list(map(extract_text, content if isinstance(content, list) else [content]))
+    if role == "user" and payload.get("type") == "message":
+        texts = [text for text in texts if not _INJECTED.match(text)]
+    text = "\n".join(filter(None, texts))
+    # An editor puts its open files before the person's words.
+    return (_REQUEST.split(text, maxsplit=1)[-1] if role == "user" else text).strip()
+
+
+def _roll_back(messages: list[ExportedMessage], turns: object) -> None:
+    remaining = turns if isinstance(turns, int) else 0
+    while remaining > 0 and messages:
+        remaining -= messages.pop().role == "user"
