@@ -22,11 +22,9 @@ from mnemolog.cli.terminal.tables import read_by_a_person, table
 from mnemolog.domain.integrity.signatures import SigningKey
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import DAY, to_text
-from mnemolog.runtime.bootstrap import open_services
 from mnemolog.runtime.command_signing import NO_AUTHORITY, Signatory, new_seed
-from mnemolog.runtime.deployment import deployment
+from mnemolog.runtime.connection import TenantCalls, connect
 from mnemolog.runtime.embedded.first_start import address
-from mnemolog.runtime.operator import operator_context
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.service.errors import ServiceError
 
@@ -42,18 +40,19 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
     if options.verb == "create" and options.kind != "keys":
         options.url = getattr(options, "url", None) or served or f"http://127.0.0.1:{settings.port}"
     try:
-        async with open_services(settings, deployment(settings), new=options.verb == "create") as services:
-            ctx = operator_context(getattr(options, "tenant", None) or "")
+        async with connect(settings, new=options.verb == "create") as connection:
+            calls = TenantCalls(connection, getattr(options, "tenant", None) or "")
 
             async def call(name: str, arguments: Mapping[str, Any]) -> Json:
-                result = await services.call(ctx, f"credentials.{name}", arguments)
+                result = await calls.run(f"credentials.{name}", arguments)
                 return {} if result is None else result.model_dump()
 
             text = await _run_verb(call, settings, options)
     except ServiceError as error:
         if not error.fields:
             raise
-        raise BadConfiguration(_describe_mistakes(error)) from None
+        message = f"this cannot be: {_describe_mistakes(error)}"
+        raise BadConfiguration(message) from None
     except UnicodeEncodeError:
         message = "a name on the command line is not UTF-8"
         raise BadConfiguration(message) from None

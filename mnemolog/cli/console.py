@@ -10,9 +10,11 @@ from dataclasses import replace
 from typing import Any
 
 from mnemolog.cli.terminal.options import add_common_options, add_runtime_option
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.runtime.connection import open_store
 from mnemolog.runtime.console.links import Links, only_tenant
 from mnemolog.runtime.data_folder import require_folder
-from mnemolog.runtime.deployment import operator
+from mnemolog.runtime.deployment import deployment
 from mnemolog.runtime.embedded.first_start import address
 from mnemolog.runtime.embedded.tenants import DEFAULT, choose_tenant
 from mnemolog.runtime.settings.settings import Settings
@@ -56,14 +58,15 @@ def _find_embedding_model(settings: Settings) -> dict[str, Any]:
 
     guest = Guest(settings.data, None)
     try:
-        return dict(json.loads(guest.call(Call(DESCRIBE_MODEL)).body))
+        embedding: dict[str, Any] = json.loads(guest.call(Call(DESCRIBE_MODEL)).body)
     except HolderGone:
-        return {"model": next(models_in(require_folder(settings).vectors), settings.model)}
+        embedding = {}
     finally:
         guest.disconnect()
+    return embedding or {"model": next(models_in(require_folder(settings).vectors), settings.model)}
 
 
 async def _find_tenant(settings: Settings) -> str:
     default = DEFAULT if settings.runtime == "kafka" else choose_tenant(require_folder(settings))
-    async with operator(settings) as connection:
-        return await only_tenant(connection.queries, default)
+    async with open_store(settings) as store:
+        return await only_tenant(StoreQueries(store, deployment(settings).partitions), default)

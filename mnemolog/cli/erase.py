@@ -12,30 +12,29 @@ from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_comman
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.values.outcomes import Reason
-from mnemolog.runtime.bootstrap import open_services
-from mnemolog.runtime.deployment import deployment
-from mnemolog.runtime.operator import operator_context
+from mnemolog.domain.values.schema import Json
+from mnemolog.runtime.connection import TenantCalls, connect
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.service.context import Context
-from mnemolog.service.erasure import Erasure, ErasureRequest
+from mnemolog.service.erasure import Erasure, ErasurePreview, ErasureRequest, TakenAlong
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.models import parse_request
-from mnemolog.service.services import Services
 
 
 async def erase(settings: Settings, options: argparse.Namespace) -> int:
     """Erase what the command line names, and wait until it is gone from the facts; return the exit code."""
-    ctx, requests = operator_context(options.tenant), _parse_requests(options)
-    async with open_services(settings, deployment(settings)) as services:
-        along = {one for request in requests for one in await services.erasures.find_taken_along(ctx.tenant, request)}
-        requests = [request for request in requests if request.id not in along]
+    requests = _parse_requests(options)
+    async with connect(settings) as connection:
+        calls, along = TenantCalls(connection, options.tenant), set[str]()
+        for request in requests:
+            along.update((await calls.fetch(TakenAlong, "erasures.list_taken_along", request)).ids)
+        requests = [request for request in requests if request.get("id") not in along]
         learned = {"learned memories": len(along)} if along else {}
         if options.dry_run:
-            _print_counts(options, "would go", await _preview(services, ctx, requests) | learned)
+            _print_counts(options, "would go", await _preview(calls, requests) | learned)
             return 0
-        *_, last = [await services.erasures.erase(ctx, request) for request in requests]
-        await wait_for_eraser(services, ctx)
+        *_, last = [await calls.fetch(Erasure, "erasures.erase", request) for request in requests]
+        await wait_for_eraser(calls)
     counts = _count_tenant(last) if options.kind == "tenant" else {options.kind: len(requests)} | learned
     _print_counts(options, "erased", counts, **last.model_dump(include={"reason", "left", "held"}, exclude_unset=True))
     if last.reason == "hold":
@@ -46,20 +45,21 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
     return 0 if last.done else 1
 
 
-async def wait_for_eraser(services: Services, ctx: Context) -> None:
+async def wait_for_eraser(calls: TenantCalls) -> None:
     """Wait until what is being erased has left the facts."""
     with ProgressBar() as bar:
-        async for waiting in services.erasures.follow_eraser(ctx):
-            bar.update("hidden and being erased", waiting, 0)
+        await calls.run("erasures.wait", {}, on_progress=bar.update)
 
 
-def _parse_requests(options: argparse.Namespace) -> Sequence[ErasureRequest]:
+def _parse_requests(options: argparse.Namespace) -> Sequence[Json]:
+    """Return the arguments of each erasure. All are checked before the first is made."""
     fields = {name: getattr(options, name, None) for name in ("kind", "agent", "invoker")}
-    return [parse_request(ErasureRequest, fields | {"id": one}) for one in getattr(options, "ids", [None])]
+    ids = getattr(options, "ids", [None])
+    return [parse_request(ErasureRequest, fields | {"id": identifier}).model_dump() for identifier in ids]
 
 
-async def _preview(services: Services, ctx: Context, requests: Sequence[ErasureRequest]) -> dict[str, int]:
-    first, *_ = previews = [await services.erasures.preview(ctx, request) for request in requests]
+async def _preview(calls: TenantCalls, requests: Sequence[Json]) -> dict[str, int]:
+    first, *_ = previews = [await calls.fetch(ErasurePreview, "erasures.preview", request) for request in requests]
     if first.kind not in {"owner", "tenant"}:
         return {first.kind: sum(any((one.memories, one.messages, one.sessions, one.spaces)) for one in previews)}
     spaces = {"spaces": first.spaces} if first.kind == "tenant" else {}

@@ -12,7 +12,8 @@ from mnemolog.audit.transfer.list_file import read
 from mnemolog.cli.terminal.options import add_common_options, add_runtime_option, add_subcommand, add_verbs
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import open_audit_log, operator
+from mnemolog.runtime.connection import connect, open_store
+from mnemolog.runtime.deployment import open_audit_log
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention.erasure_list import apply
@@ -42,8 +43,8 @@ async def apply_list(settings: Settings, options: argparse.Namespace) -> int:
     """Apply a list to the log of these settings."""
     erasures = read(options.file)
     with ProgressBar() as bar:
-        async with open_audit_log(settings) as here, operator(settings) as held:
-            done = await apply(here, held.propose, held.store, erasures, bar.update, force=options.force)
+        async with connect(settings) as connection, open_audit_log(settings) as here, open_store(settings) as store:
+            done = await apply(here, connection.propose, store, erasures, bar.update, force=options.force)
     sys.stdout.write(f"{done.erased:,} things had come back and are erased again\n{done.describe()}")
     sys.stderr.writelines(f"warning: {warning}\n" for warning in done.warnings)
     return 0

@@ -15,11 +15,12 @@ from pathlib import Path
 
 from mnemolog.cli.terminal.options import add_subcommand
 from mnemolog.cli.terminal.parser import Parser, configure_streams, normalize_arguments
-from mnemolog.cli.terminal.tenant import find_only_tenant
+from mnemolog.cli.terminal.tenant import describe_unknown_tenant, find_only_tenant
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.runtime.monitoring import logs
 from mnemolog.runtime.process import setup, threads
 from mnemolog.runtime.process.extras import explain_missing_module
+from mnemolog.runtime.settings.environment import read_server_variables
 from mnemolog.runtime.settings.kept import apply_kept, keep_settings
 from mnemolog.runtime.settings.loading import check_settings, expand_home, read_named
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
@@ -78,6 +79,7 @@ _SETTINGS = (
 """Options that override settings."""
 _KEEPING = frozenset({"serve", "console", "people", "erase", "erasures", "retention", "tokens", "clients", "publish"})
 """Commands whose grace and retention settings are kept in the folder. `Memory` does that for those that use it."""
+_CREATING_TENANTS = frozenset({"add", "import", "mcp", "publish", "hook", "hooks"})
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -108,6 +110,7 @@ def _run_command(given: Sequence[str]) -> int:
     try:
         settings = _load_settings(options)
         logs.configure(settings.log_level, settings.log_format)
+        _warn_of_unknown_tenant(settings, options)
         if getattr(options, "needs_tenant", False) and options.tenant is None:
             options.tenant = find_only_tenant(settings)
         _keep_named_settings(settings, options)
@@ -161,6 +164,16 @@ def _load_settings(options: argparse.Namespace) -> Settings:
     given = {name: getattr(options, name, None) for name in _SETTINGS}
     options.named = read_named(given, getattr(options, "config", None))
     return apply_kept(check_settings(options.named), except_for=options.named)
+
+
+def _warn_of_unknown_tenant(settings: Settings, options: argparse.Namespace) -> None:
+    """Name the cause if a command is going to find nothing. It still runs: scripts rely on its exit code."""
+    tenant = getattr(options, "tenant", None)
+    creates = options.command_name in _CREATING_TENANTS or getattr(options, "verb", None) in {"create", "set"}
+    says_so = getattr(options, "kind", None) == "tenant"  # `erase tenant`
+    server = hasattr(options, "to") and (options.to or (not options.data and read_server_variables().url))
+    if tenant and not (creates or says_so or server) and (warning := describe_unknown_tenant(settings, tenant)):
+        sys.stderr.write(f"mnemolog: {warning}\n")
 
 
 def _keep_named_settings(settings: Settings, options: argparse.Namespace) -> None:

@@ -11,6 +11,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from pydantic import BaseModel
+
 from mnemolog.cli.erase import wait_for_eraser
 from mnemolog.cli.terminal.options import (
     add_common_options,
@@ -24,50 +26,47 @@ from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.person_copy import page
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import from_text
-from mnemolog.runtime.bootstrap import open_services
-from mnemolog.runtime.deployment import deployment
-from mnemolog.runtime.operator import operator_context
+from mnemolog.runtime.connection import TenantCalls, connect
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.service.context import Context
-from mnemolog.service.models import parse_request
-from mnemolog.service.people_models import NewHold, PeopleQuery, Person, PersonPreview, PersonRef, SpokenIn
-from mnemolog.service.services import Services
+from mnemolog.service.people_models import PeoplePage, Person, PersonErased, PersonPreview, SpokenIn
 
 _PAGE = 1_000
 
 
 async def people(settings: Settings, options: argparse.Namespace) -> int:
     """Run the command; return the exit code."""
-    ctx, who = operator_context(options.tenant), PersonRef(user=getattr(options, "user", ""))
+    user = getattr(options, "user", "")
+    who = {"user": user}
     if options.verb == "erase" and not options.dry_run:
-        return await _erase(settings, ctx, who, options)
-    async with open_services(settings, deployment(settings)) as services:
+        return await _erase(settings, options)
+    async with connect(settings) as connection:
+        calls = TenantCalls(connection, options.tenant)
         match options.verb:
             case "list":
-                await _list(services, ctx, in_json=options.json)
+                await _list(calls, in_json=options.json)
             case "show":
-                person = await services.people.get(ctx, who)
+                person = await calls.fetch(Person, "people.get", who)
                 _put(None, _dump_json(_person_as_json(person)) if options.json else _describe_person(person))
             case "export":
-                copy = (await services.people.export(ctx, who)).model_dump()
+                copy = (await calls.fetch(BaseModel, "people.export", who)).model_dump()
                 # The copy is handed over, and these may be other people.
                 _warn_of_similar(copy.pop("similar"), "exported", compared=copy.pop("compared"))
                 _put(options.out, page(copy) if options.text else _dump_json(copy))
             case "hold":
-                await services.people.hold(ctx, parse_request(NewHold, {"user": who.user, "reason": options.reason}))
-                _put(None, f"{who.user} is held: no data about this person is deleted until the hold is released")
+                await calls.run("people.hold", {"user": user, "reason": options.reason})
+                _put(None, f"{user} is held: no data about this person is deleted until the hold is released")
             case "release":
-                await services.people.release(ctx, who)
-                _put(None, f"{who.user} is released")
+                await calls.run("people.release", who)
+                _put(None, f"{user} is released")
             case _:
-                _print_preview(await services.people.preview(ctx, who), in_json=options.json)
+                _print_preview(await calls.fetch(PersonPreview, "people.preview", who), in_json=options.json)
     return 0
 
 
-async def _list(services: Services, ctx: Context, *, in_json: bool) -> None:
+async def _list(calls: TenantCalls, *, in_json: bool) -> None:
     after: str | None = ""
     while after is not None:
-        found = await services.people.page(ctx, PeopleQuery(after=after, limit=_PAGE))
+        found = await calls.fetch(PeoplePage, "people.page", {"after": after, "limit": _PAGE})
         for one in found.items:
             counts = _describe_counts(one.model_dump(exclude={"user"}))
             text = json.dumps(one.model_dump(), ensure_ascii=False) if in_json else f"{one.user}: {counts}"
@@ -75,17 +74,17 @@ async def _list(services: Services, ctx: Context, *, in_json: bool) -> None:
         after = found.next
 
 
-async def _erase(settings: Settings, ctx: Context, who: PersonRef, options: argparse.Namespace) -> int:
+async def _erase(settings: Settings, options: argparse.Namespace) -> int:
     """Erase a person, and wait until the facts are gone; with `--receipt`, write the proof."""
     from mnemolog.cli.audit.proof import prove
     from mnemolog.runtime.retention.auditor_key import load_key
 
     if options.receipt is not None:
         load_key(settings)  # checks the key now, because afterwards it would be too late
-    ctx.idempotency_key = options.idempotency_key
-    async with open_services(settings, deployment(settings)) as services:
-        result = await services.people.erase(ctx, who)
-        await wait_for_eraser(services, ctx)
+    async with connect(settings) as connection:
+        calls = TenantCalls(connection, options.tenant)
+        result = await calls.fetch(PersonErased, "people.erase", {"user": options.user}, key=options.idempotency_key)
+        await wait_for_eraser(calls)
     counts = result.erased.model_dump()
     if options.json:
         _put(None, json.dumps({"id": result.id, **counts, **result.model_dump(exclude={"erased"})}))

@@ -4,20 +4,15 @@ A line is `{"type": "memory.add-memory.v1", "target": {…}, "parts": [{…}], "
 made from the run's name, the line's content, and the number of equal lines before it. So publishing the same file twice
 adds nothing, even if its lines have moved, and an interrupted run can be repeated. This holds within the idempotency
 window: 24 hours, or 10,000 commands of a slot.
-
-`LocalTransport` writes the commands into a data folder's file. If a server runs on the folder, it decides them;
-otherwise they are decided here.
 """
 
 from __future__ import annotations
 
 import argparse
-import asyncio
 import codecs
 import hashlib
 import json
 import sys
-import time
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
@@ -28,127 +23,20 @@ from typing import IO
 from mnemolog.cli.terminal.json_lines import Document, documents
 from mnemolog.cli.terminal.options import add_common_options, add_json_option, parse_count
 from mnemolog.cli.terminal.tenant import find_only_tenant
-from mnemolog.domain.codec import command_headers, command_value
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.text_files import json_of
 from mnemolog.domain.text_files import lines as lines_of
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.domain.values.ids import command_id
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
-from mnemolog.domain.values.records import CommandRecord
-from mnemolog.domain.values.topics import COMMANDS
 from mnemolog.producers import Invalid, Publisher, PublishError, Receipt, TooLarge
-from mnemolog.producers.over_kafka import Signs
-from mnemolog.producers.receipt import Expected, Placed
 from mnemolog.producers.signing import KeyFile, Signer, spoken_as
-from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, parsed, slot_for
+from mnemolog.producers.wishes import parsed
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import Folder, SequencingLock
-from mnemolog.runtime.embedded.operator import decide_all, finish_erasures
-from mnemolog.runtime.embedded.views import open_views
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.loading import expand_home
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.runtime.settings.tls import kafka_options
-
-_BATCH = 500
-_PAGE = 5_000
-_POLL = 0.02
-
-
-class _PendingCommand:
-    """A command, and its offset once it has been written."""
-
-    def __init__(self, transport: LocalTransport, record: CommandRecord) -> None:
-        self.record = record
-        self.at: int | None = None
-        self._transport = transport
-
-    def placed(self) -> Placed:
-        """Return the command's place in the log, after writing it if necessary."""
-        if self.at is None:
-            self._transport.flush()
-        return Placed(self.record.headers["ce_id"], COMMANDS, 0, self.at or 0, int(self.record.key))
-
-    def settled(self, seconds: float) -> bool:
-        """Write the command. There is no other process to wait for."""
-        del seconds
-        self.placed()
-        return True
-
-
-class LocalTransport:
-    """Publishes into a data folder. Not thread-safe."""
-
-    def __init__(self, settings: Settings, tenant: str, actor: str, signs: Signs | None = None) -> None:
-        """Open the folder, or create it. Without `signs`, commands are signed as the settings require."""
-        self._folder, self._rules = Folder(settings.data), settings.rules()
-        signatory = Signatory(settings)
-        self._encode, self._signs = signatory.encode, signs or signatory.headers
-        self._tenant, self._actor = tenant, actor
-        self._settings = settings
-        self._loop = asyncio.Runner()
-        self._store = self._loop.run(open_views(self._folder))
-        self._log = self._folder.log()
-        self._lock = SequencingLock(self._folder)
-        self._entropy = Entropy()
-        self._gathered: list[_PendingCommand] = []
-        self._expected = Expected()
-        self._heard = self._loop.run(self._log.outcomes_end(0))
-
-    def send(self, wish: PreparedCommand) -> Receipt:
-        """Add a command to the batch that is written next."""
-        identifier = command_id(self._tenant, self._actor, wish.key) if wish.key else self._entropy.new_id()
-        slot = slot_for(self._tenant, identifier, wish.command)
-        secret = self._entropy.take(32)
-        value = bounded(wish, lambda: command_value(secret, wish.target, wish.parts))
-        headers = command_headers(identifier, wish.command.TYPE, self._tenant, self._actor, wish.trace)
-        answer = _PendingCommand(self, CommandRecord(str(slot), {**headers, **self._signs(headers, value)}, value))
-        receipt = Receipt(identifier, answer)
-        self._expected.add(receipt)
-        self._gathered.append(answer)
-        if len(self._gathered) >= _BATCH:
-            self.flush()
-        return receipt
-
-    def flush(self) -> Sequence[Receipt]:
-        """Write the batch. Nothing can be lost, so the returned list is always empty."""
-        if self._gathered:
-            offsets = self._loop.run(self._log.append(0, [one.record for one in self._gathered]))
-            for one, offset in zip(self._gathered, offsets, strict=True):
-                one.at = offset
-            self._gathered = []
-        return []
-
-    def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
-        """Wait for outcomes. If no server runs, decide the commands first."""
-        self.flush()
-        while any(receipt.outcome() is None for receipt in receipts) and time.monotonic() < deadline:
-            if self._lock.acquire():
-                try:
-                    self._loop.run(decide_all(self._folder, self._log, self._store, self._rules, self._encode))
-                finally:
-                    self._lock.release()
-            if not self._deliver_outcomes():
-                time.sleep(_POLL)
-
-    def close(self) -> None:
-        """Write the batch and close the folder."""
-        self.flush()
-        self._loop.run(self._store.close())
-        self._loop.run(self._log.close())
-        self._loop.run(finish_erasures(self._settings))
-        self._loop.close()
-
-    def _deliver_outcomes(self) -> bool:
-        """Pass new outcomes to their receipts; return whether there were any."""
-        before = self._heard
-        while found := self._loop.run(self._log.outcomes(0, self._heard, _PAGE)):
-            for offset, record in found:
-                self._heard = offset + 1
-                self._expected.tell(record)
-        return self._heard > before
-
+from mnemolog.runtime.sharing.publishing import FolderPublishing
 
 _CHUNK = 500
 _AHEAD = 4
@@ -230,8 +118,7 @@ def _create_publisher(settings: Settings, options: argparse.Namespace) -> Publis
         prefix, security = settings.topic_prefix, kafka_options(settings, blocking=True)
         signing = signer or Signatory(settings).signer(tenant, actor)
         return Publisher(servers, tenant=tenant, actor=actor, topic_prefix=prefix, signing=signing, **security)
-
-    return Publisher(LocalTransport(settings, tenant, actor, signer.headers if signer else None))
+    return Publisher(FolderPublishing(settings, tenant, actor, signer.headers if signer else None))
 
 
 def _read_credentials(files: Sequence[Path]) -> dict[str, str]:

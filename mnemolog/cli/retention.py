@@ -6,7 +6,6 @@ import argparse
 import asyncio
 import json
 import sys
-from collections import Counter
 from collections.abc import Sequence
 
 from mnemolog.audit.proof.erasure_receipt import find_uncleaned
@@ -15,9 +14,8 @@ from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_command
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.bootstrap import open_services
-from mnemolog.runtime.deployment import deployment, open_audit_log
-from mnemolog.runtime.operator import operator_context
+from mnemolog.runtime.connection import TenantCalls, connect
+from mnemolog.runtime.deployment import open_audit_log
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention import remains
@@ -25,10 +23,8 @@ from mnemolog.runtime.retention.nights import NIGHTS, report_nights
 from mnemolog.runtime.retention.remains import NotPurged
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.errors import ServiceError
-from mnemolog.service.models import NoArguments
 from mnemolog.service.retention import describe_unerased
-from mnemolog.service.retention_models import Sweep, SweepRequest
-from mnemolog.service.services import Services
+from mnemolog.service.retention_models import RetentionStatus, Sweep
 
 _WORDS = {
     remains.VECTORS: "index whose own log may contain erased vectors; the server removes them when it is idle",
@@ -38,12 +34,12 @@ _WORDS = {
 }
 
 
-async def status(services: Services, settings: Settings, *, scan: bool, as_json: bool) -> int:
+async def status(calls: TenantCalls, settings: Settings, *, scan: bool, as_json: bool) -> int:
     """Print what is hidden but not erased, then the places that may contain erased data; return the exit code.
 
     With `scan`, also search the log's files, which reads the whole topic of facts twice.
     """
-    items = (await services.retention.status(operator_context(""), NoArguments())).items
+    items = (await calls.fetch(RetentionStatus, "retention.status", {})).items
     if scan:
         items += [describe_unerased(None, *place, now()) for place in await _scan_topics(settings) if place.amount]
     rows = [item.model_dump() for item in items]
@@ -77,26 +73,20 @@ async def _scan_topics(settings: Settings) -> Sequence[NotPurged]:
 
 async def retention(settings: Settings, options: argparse.Namespace) -> int:
     """Run `sweep`, `report` or `status`; return the exit code."""
-    async with open_services(settings, deployment(settings)) as services:
+    async with connect(settings) as connection:
+        calls = TenantCalls(connection, "")
         if options.verb == "report":
             return report_nights(settings.data / NIGHTS, as_json=options.json)
         if options.verb == "status":
-            return await status(services, settings, scan=options.log, as_json=options.json)
+            return await status(calls, settings, scan=options.log, as_json=options.json)
         as_of = None if options.as_of is None else instant("--as-of", options.as_of, until=True)
         if as_of is not None and as_of > now() and not options.dry_run:
             message = "--as-of lies in the future: nothing can be deleted before its time; add --dry-run to count"
             raise ServiceError(Reason.INVALID, message)
-        request = SweepRequest(
-            as_of=None if as_of is None else to_text(as_of), tenant=options.tenant, dry_run=options.dry_run
-        )
+        time = None if as_of is None else to_text(as_of)
+        request = {"as_of": time, "tenant": options.tenant, "dry_run": options.dry_run}
         with ProgressBar() as bar:
-            done = Counter[str]()
-
-            def show_progress(tenant: str, category: str, count: int) -> None:
-                done[f"{tenant} {category}"] += count
-                bar.update(f"{tenant} {category}", done[f"{tenant} {category}"], 0)
-
-            sweep = await services.retention.sweep(operator_context(""), request, on_swept=show_progress)
+            sweep = await calls.fetch(Sweep, "retention.sweep", request, on_progress=bar.update)
         _print_sweep(sweep, as_json=options.json)
     return 0
 

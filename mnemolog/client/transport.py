@@ -62,13 +62,14 @@ class FolderOptions:
     settings: Mapping[str, Any] = field(default_factory=dict)
 
 
-def merge_settings(settings: Mapping[str, Any] | None, **arguments: str | None) -> Mapping[str, Any]:
+def merge_settings(settings: object, **arguments: str | None) -> Mapping[str, Any]:
     """Return the `settings` argument of `Memory` with those settings that have an argument of their own."""
-    given = {name: value for name, value in arguments.items() if value}
-    if settings is not None and not isinstance(settings, Mapping):
+    settings = {} if settings is None else settings
+    if not isinstance(settings, Mapping):
         message = 'settings is a mapping of names to values, such as {"grace_days": 365}'
         raise Invalid(message)
-    return {**(settings or {}), **given} if given else {} if settings is None else settings
+    given = {name: value for name, value in arguments.items() if value}
+    return {**settings, **given} if given else settings
 
 
 _DEFAULTS = FolderOptions()
@@ -150,11 +151,10 @@ class FolderTransport:
 
         try:
             from mnemolog.runtime.settings.environment import read_program_settings
-            from mnemolog.runtime.sharing.lease import FolderLease
+            from mnemolog.runtime.sharing.lease import Caller, open_for_program
 
-            named = read_program_settings(options.settings)
-            path = folder and folder.expanduser().resolve()
-            self._lease = FolderLease(path, named, tenant, options.patience, exclusive=options.exclusive)
+            caller = Caller(read_program_settings(options.settings), tenant)
+            self._lease = open_for_program(folder, caller, options.patience, exclusive=options.exclusive)
         except BadConfiguration as error:
             raise Invalid(str(error)) from None
         except ModuleNotFoundError as error:

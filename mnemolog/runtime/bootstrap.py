@@ -3,19 +3,14 @@
 from __future__ import annotations
 
 import secrets
-import sqlite3
-import sys
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
-from typing import Any, NoReturn, cast
+from dataclasses import dataclass
+from typing import NoReturn
 
 from mnemolog.audit.fact_index import FactIndex
 from mnemolog.audit.service import LogAudits
 from mnemolog.domain.ports.search import Search
 from mnemolog.domain.ports.storage import Embedder, Store
-from mnemolog.domain.ports.usage import Usage
-from mnemolog.domain.values.errors import MnemologError, Unavailable
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import project
 from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.queries import StoreQueries
@@ -23,7 +18,6 @@ from mnemolog.projections.retention_index import StoreDue
 from mnemolog.runtime.ports import Deployment
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.sweeps import DeploymentSweeps
-from mnemolog.runtime.retention.usage_log import recorder
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import CommandBus, Propose
 from mnemolog.service.person_erasure import ErasablePeople
@@ -79,32 +73,6 @@ def build_services(backend: Backend) -> Services:
     return Services(ports, learner)
 
 
-@asynccontextmanager
-async def open_services(settings: Settings, deployment: Deployment, *, new: bool = False) -> AsyncIterator[Services]:
-    """Open the use cases for a command, with or without a running server. They cannot search. Raises Unavailable."""
-
-    async def ready() -> Mapping[str, str]:
-        return {}
-
-    reads, no_index = recorder(settings, now, secrets.token_bytes), cast("Any", NoIndex())
-    async with deployment.operator(new=new) as operator:
-        backend = Backend(
-            settings=settings,
-            deployment=deployment,
-            store=operator.store,
-            propose=operator.propose,
-            search=no_index,
-            embedder=no_index,
-            ready=ready,
-            recorder=reads,
-        )
-        try:
-            yield build_services(backend)
-        finally:
-            if reads is not None:
-                await _write_usage(reads, operator.usage)
-
-
 class NoIndex:
     """Takes the place of the search index and its model, which belong to the server."""
 
@@ -115,12 +83,3 @@ class NoIndex:
         """Raise Unavailable."""
         message = "an operator's command cannot search; ask the server"
         raise Unavailable(message)
-
-
-async def _write_usage(reads: Recorder, usage: Usage) -> None:
-    """Record an operator's reads as audits. A failure is only reported, because the data has been shown already."""
-    try:
-        if records := [replace(record, action="audit") for record in reads.take()]:
-            await usage.write(records)
-    except (MnemologError, OSError, sqlite3.Error) as error:
-        sys.stderr.write(f"this read could not be recorded in the usage log: {error}\n")

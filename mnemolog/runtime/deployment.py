@@ -6,11 +6,10 @@ Only this module checks the runtime; each loads only its own modules.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from mnemolog.audit.log_reader import Facts
-from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import Deployment
 from mnemolog.runtime.settings.settings import Settings
 
@@ -51,8 +50,3 @@ async def open_audit_log(settings: Settings) -> AsyncIterator[AuditLog]:
     where = deployment(settings)
     async with where.log() as log:
         yield AuditLog(log, where.partitions)
-
-
-def operator(settings: Settings, *, new: bool = False) -> AbstractAsyncContextManager[Operator]:
-    """Open a connection for operators' commands to the deployment of the settings. Raises Unavailable."""
-    return deployment(settings).operator(new=new)

@@ -8,15 +8,25 @@ from __future__ import annotations
 import secrets
 import sqlite3
 import sys
-from collections.abc import Iterable, Mapping
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 
 from mnemolog.domain.ports.usage import UsageRecord, UsageScope, slot_of_scope
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.ids import make_id
-from mnemolog.runtime.deployment import deployment, operator
-from mnemolog.runtime.operator import ACTOR
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.runtime.connection import open_store
+from mnemolog.runtime.data_folder import SequencingLock, require_folder
+from mnemolog.runtime.deployment import deployment
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.sharing.command_calls import dump_reads, require_result
+from mnemolog.runtime.sharing.guest import Guest
+from mnemolog.runtime.sharing.protocol import RECORD_READS, Call, HolderGone
+from mnemolog.service.context import OPERATOR
+
+_PATIENCE_SECONDS = 5.0
 
 
 async def record_reads(settings: Settings, found: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
@@ -30,19 +40,40 @@ async def record_reads(settings: Settings, found: Mapping[str, int] | None, scop
     try:
         found = dict.fromkeys(await _list_tenants(settings), 0) if found is None else found
         records = [
-            UsageRecord(_make_key(at, tenant, scope), tenant, ACTOR, "audit", scope, at, at, 1, count)
+            UsageRecord(_make_key(at, tenant, scope), tenant, OPERATOR, "audit", scope, at, at, 1, count)
             for tenant, count in found.items()
         ]
         if records:
-            async with deployment(settings).usage() as usage:
-                await usage.write(records)
+            await (_write if settings.runtime == "kafka" else _write_to_folder)(settings, records)
     except (MnemologError, OSError, sqlite3.Error) as error:
         sys.stderr.write(f"this read could not be recorded in the usage log: {error}\n")
 
 
+async def _write(settings: Settings, records: Sequence[UsageRecord]) -> None:
+    async with deployment(settings).usage() as usage:
+        await usage.write(records)
+
+
+async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -> None:
+    """Give the records to the folder's holder, which is its only writer, or take the lock for a moment."""
+    lock, guest = SequencingLock(require_folder(settings)), Guest(settings.data, None)
+    since = time.monotonic()
+    try:
+        while not lock.acquire():
+            with suppress(HolderGone):
+                require_result(guest.call(Call(RECORD_READS, arguments=dump_reads(records)), _PATIENCE_SECONDS))
+                return
+            guest.pause(since, _PATIENCE_SECONDS)
+        await _write(settings, records)
+    finally:
+        lock.release()
+        guest.disconnect()
+
+
 async def _list_tenants(settings: Settings) -> Iterable[str]:
-    async with operator(settings) as hand:
-        rows = [*await hand.queries.all_clients(), *await hand.queries.all_tokens()]
+    async with open_store(settings) as store:
+        queries = StoreQueries(store, deployment(settings).partitions)
+        rows = [*await queries.all_clients(), *await queries.all_tokens()]
     return {row["tenant"] for row in rows}
 
 

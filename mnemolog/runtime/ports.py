@@ -14,7 +14,6 @@ from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log, Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.outcomes import Outcome
-from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention.remains import NotPurged, Remainder
 from mnemolog.service.backlog import Inbox
@@ -74,13 +73,6 @@ class Deployment(Protocol):
 
     def usage(self) -> AbstractAsyncContextManager[Usage]:
         """Open the usage log. Raises Unavailable."""
-        ...
-
-    def operator(self, *, new: bool = False) -> AbstractAsyncContextManager[Operator]:
-        """Return a connection for operators' commands.
-
-        Only `new` allows it to create a data folder. Raises Unavailable.
-        """
         ...
 
     def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:

@@ -10,7 +10,7 @@ import itertools
 import math
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Literal
@@ -31,7 +31,7 @@ from mnemolog.projections.person_records import Records, before_edge
 from mnemolog.service.context import Context
 from mnemolog.service.errors import invalid_argument
 from mnemolog.service.holds import name_holders
-from mnemolog.service.models import RequestModel, ResultModel, Timestamp
+from mnemolog.service.models import NoArguments, RequestModel, ResultModel, Timestamp
 from mnemolog.service.ownership import delete_owned, normalize_id, require_owner
 from mnemolog.service.people_models import ErasureCounts
 from mnemolog.service.person_erasure import NOBODY
@@ -41,6 +41,8 @@ _PLURALS = {"memory": "memories", "message": "messages", "session": "sessions", 
 _AT_ONCE = 20
 _POLL = 0.05
 _PROBE_EVERY = 20
+_QUIET_LOOKS = 40
+"""A wait that ends within so many looks is not worth a report."""
 
 
 class ErasureRequest(RequestModel):
@@ -83,6 +85,12 @@ class Erasure(ResultModel):
     reason: Literal["time", "lag", "hold"] | None = None
     left: ErasureCounts | None = None
     held: list[str] = Field(default_factory=list)
+
+
+class TakenAlong(ResultModel):
+    """The ids of the memories that go with a thing."""
+
+    ids: list[str]
 
 
 class Erasures(UseCases):
@@ -139,14 +147,25 @@ class Erasures(UseCases):
             return {row["id"] for row in await provenance.find_predecessors(tenant, memory)}
         return set()
 
-    async def follow_eraser(self, ctx: Context) -> AsyncIterator[int]:
-        """Yield how many of the things that are being erased now still have facts, until none has."""
+    @use_case("eraser")
+    async def list_taken_along(self, ctx: Context, request: ErasureRequest) -> TakenAlong:
+        """List the memories that an erasure takes besides the thing that it names."""
+        ctx.principal.require_operator()
+        return TakenAlong(ids=sorted(await self.find_taken_along(ctx.tenant, request)))
+
+    @use_case("eraser", erases=True)
+    async def wait(self, ctx: Context, request: NoArguments) -> None:
+        """Wait until the things that are being erased now have left the facts."""
+        del request
+        ctx.principal.require_operator()
         finder = self.ports.people.finder
         waiting = await finder.find_erasing(ctx.tenant)
         looks = itertools.count(1)
         while waiting:
-            yield len(waiting)
-            if next(looks) % _PROBE_EVERY == 0:  # or this would wait for ever if nobody erases
+            look = next(looks)
+            if look > _QUIET_LOOKS:
+                ctx.on_progress("hidden and being erased", len(waiting), 0)
+            if look % _PROBE_EVERY == 0:  # or this would wait for ever if nobody erases
                 await self.ports.people.edges.probe(ctx, [slot_in(min(waiting.values()))])
             await asyncio.sleep(_POLL)
             waiting = {key: one for key, one in waiting.items() if await finder.read_row(one, key)}

@@ -18,7 +18,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.retention_index import StoreDue
 from mnemolog.service.bus import CommandBus
-from mnemolog.service.context import Context
+from mnemolog.service.context import OPERATOR, Context
 from mnemolog.service.edge import CommandEnds
 from mnemolog.service.erasure_records import ErasureRecords
 from mnemolog.service.errors import Failure, ServiceError
@@ -88,7 +88,7 @@ class Ports:
     ) -> None:
         """Add a read to the usage log: what was read, and how many results it had."""
         if self.recorder is not None:
-            if action == "search" and ctx.principal.inspecting:
+            if ctx.principal.actor == OPERATOR or (action == "search" and ctx.principal.inspecting):
                 action = "audit"
             scope = UsageScope(agent, invoker, stream)
             self.recorder.record_read(ctx.tenant, ctx.principal.actor, action, scope, found, query, mode=ctx.usage)

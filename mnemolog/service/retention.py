@@ -70,8 +70,8 @@ class Retention(UseCases):
             held=held.total(),
         )
 
-    @use_case("admin")
-    async def sweep(self, ctx: Context, request: SweepRequest, *, on_swept: OnSwept = lambda *_: None) -> Sweep:
+    @use_case("admin", erases=True)
+    async def sweep(self, ctx: Context, request: SweepRequest) -> Sweep:
         """Delete what has expired under the policies, as the server does every night."""
         ctx.principal.require_operator()
         now = self.ports.clock()
@@ -83,7 +83,7 @@ class Retention(UseCases):
             raise invalid_argument(detail, "as_of")
         else:
             await self.ports.people.holds.extend(request.tenant)
-            deleted, refused = await self.ports.sweeps.run(as_of, request.tenant, on_swept)
+            deleted, refused = await self.ports.sweeps.run(as_of, request.tenant, _report_progress(ctx))
         return Sweep(
             as_of=to_text(as_of), dry_run=request.dry_run, records=_list_counts(deleted), refused=_list_counts(refused)
         )
@@ -141,6 +141,17 @@ def describe_unerased(tenant: str | None, kind: str, count: int, since: int | No
     """Return an item of the status; times are in µs."""
     seconds = None if since is None else (now - since) // SECOND
     return Unerased(tenant=tenant, kind=kind, count=count, since=_format_time(since), seconds=seconds)
+
+
+def _report_progress(ctx: Context) -> OnSwept:
+    swept = Counter[str]()
+
+    def report(tenant: str, category: str, count: int) -> None:
+        step = f"{tenant} {category}"
+        swept[step] += count
+        ctx.on_progress(step, swept[step], 0)
+
+    return report
 
 
 def _make_policy(row: Mapping[str, Any]) -> RetentionPolicy:

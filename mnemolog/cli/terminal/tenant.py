@@ -15,6 +15,19 @@ def add_tenant_option(command: argparse.ArgumentParser, what: str) -> None:
     command.set_defaults(needs_tenant=True)
 
 
+def describe_unknown_tenant(settings: Settings, tenant: str) -> str:
+    """Return a sentence if a data folder has other tenants, but not this one; otherwise an empty text."""
+    from mnemolog.runtime.data_folder import Folder
+    from mnemolog.runtime.embedded.tenants import list_tenants
+
+    if settings.runtime != "embedded" or not (settings.data / "mnemolog.db").exists():
+        return ""
+    tenants = list_tenants(Folder(settings.data))
+    if not tenants or tenant.partition("/")[0] in tenants:
+        return ""
+    return f"there is no tenant {tenant!r} in {settings.data}; it has {', '.join(tenants[:_NAMED])}"
+
+
 def find_only_tenant(settings: Settings) -> str:
     """Return the tenant of the data folder. Raises BadConfiguration if it has several, and on Kafka."""
     from mnemolog.runtime.data_folder import Folder

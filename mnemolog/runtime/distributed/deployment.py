@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from typing import Any
 
@@ -16,7 +16,6 @@ from mnemolog.domain.values.topics import OUTCOMES
 from mnemolog.runtime.distributed.clients import app_name, cluster, redis, redis_files, store
 from mnemolog.runtime.distributed.inbox import KafkaInbox
 from mnemolog.runtime.distributed.remains import find_remains
-from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import PartitionOutcome, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention import remains
@@ -99,13 +98,6 @@ class KafkaDeployment:
             yield usage
         finally:
             await usage.close()
-
-    def operator(self, *, new: bool = False) -> AbstractAsyncContextManager[Operator]:
-        """Return a connection that publishes commands and waits for them, as a gateway does."""
-        del new
-        from mnemolog.runtime.distributed.operator import RemoteOperator
-
-        return RemoteOperator(self._settings)
 
     async def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:
         """Yield the newest outcomes, then new ones as they come."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing
 from functools import partial
 
 from mnemolog.audit.log_reader import Differences
@@ -19,7 +19,6 @@ from mnemolog.domain.values.errors import Corrupt
 from mnemolog.runtime.data_folder import Folder, SequencingLock, require_folder
 from mnemolog.runtime.embedded.remains import find_remains
 from mnemolog.runtime.embedded.views import open_views, replace_views
-from mnemolog.runtime.operator import Operator
 from mnemolog.runtime.ports import PartitionOutcome, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention import remains
@@ -103,12 +102,6 @@ class DataFolder:
             yield usage
         finally:
             await usage.close()
-
-    def operator(self, *, new: bool = False) -> AbstractAsyncContextManager[Operator]:
-        """Return a connection for operators' commands. It works with and without a running server."""
-        from mnemolog.runtime.embedded.operator import LocalOperator
-
-        return LocalOperator(self._settings, new=new)
 
     async def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:
         """Yield the newest outcomes, then new ones as they come."""

@@ -29,14 +29,13 @@ from mnemolog.domain.codec import Encode, Envelope, encode_command
 from mnemolog.domain.ports.queries import PublishResult
 from mnemolog.domain.values.errors import MnemologError, Unavailable, WriteRefused
 from mnemolog.domain.values.outcomes import Outcome
-from mnemolog.domain.values.records import FactRecord
+from mnemolog.domain.values.records import CommandRecord, FactRecord
 from mnemolog.domain.values.rules import ERASE_LIMIT, Rules
 from mnemolog.domain.values.times import DAY
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.embedded.file_watcher import LockWatch
 from mnemolog.runtime.embedded.inbox import BESIDE, Inbox, PendingCallers, PendingCommand, fail_callers, settle
 from mnemolog.runtime.embedded.rewriting import NightlyRewrite
 from mnemolog.runtime.embedded.scrubbing import LONG, announce_wait, scrub_database
@@ -60,7 +59,7 @@ _log = logging.getLogger(__name__)
 _IDLE = 0.05
 _BUSY = 0.001
 _QUIET = 0.5
-"""Seconds between two looks at a quiet file, if commands of other processes wake the loop."""
+"""Seconds between two looks at a quiet file, to which the commands of earlier releases append directly."""
 _NEVER_IDLE = 5.0
 """Seconds after which a busy server removes the remains of erased data from the write-ahead log."""
 _AT_A_TIME = 0.01
@@ -83,6 +82,7 @@ class LogLoop:
         *,
         write_wait: float = 10.0,
         command_days: int = 7,
+        upkeep: bool = True,
         recorder: Recorder | None = None,
         watch: Instrumentation | None = None,
         encode: Encode = encode_command,
@@ -91,7 +91,8 @@ class LogLoop:
         """Open the folder. The caller must hold its sequencing lock. `recorder` is told which counts to delete.
 
         `encode` also signs commands. Given a time, `night` returns the last night before it: work that blocks writes
-        for long is done at night.
+        for long is done at night. Without `upkeep`, as for a command, old commands stay, there is no nightly
+        work, and the eraser waits for the first write.
         """
         watch = watch or Instrumentation()
         self.sequencing = PartitionHealth(0)
@@ -125,8 +126,9 @@ class LogLoop:
         self._write_wait = write_wait
         self._encode = encode
         self._command_days = command_days
+        self._upkeep = upkeep
+        self._runs_eraser = upkeep
         self._inbox = Inbox()
-        self._lock_watch = LockWatch(folder.sequencing_lock, self._inbox.wake)
         self._callers = PendingCallers()
         self._stopping = threading.Event()
         self._started = threading.Event()
@@ -230,19 +232,36 @@ class LogLoop:
                 if not one.outcome.cancel() and not one.outcome.cancelled():
                     one.outcome.exception()  # marks it as retrieved, or asyncio logs a warning
 
+    async def decide_records(self, records: Sequence[CommandRecord]) -> Sequence[Outcome]:
+        """Append encoded commands, and return their outcomes however long that takes. Raises Unavailable."""
+        self._require_running()
+        loop = asyncio.get_running_loop()
+        commands = [PendingCommand(record, loop, None, loop.create_future()) for record in records]
+        for command in commands:
+            self._inbox.put(command)
+        outcomes = asyncio.gather(*(command.outcome for command in commands))
+        while not outcomes.done():
+            await asyncio.wait([outcomes], timeout=_RETRY)
+            if not outcomes.done():
+                self._require_running()
+        return outcomes.result()
+
     def _put(self, envelope: Envelope, *, placed: bool) -> PendingCommand:
         """Pass a command to the loop's thread. Raises Unavailable if it is stopping."""
         waiting = self._accept(envelope, placed=placed)
         self._inbox.put(waiting)
         return waiting
 
-    def _accept(self, envelope: Envelope, *, placed: bool) -> PendingCommand:
+    def _require_running(self) -> None:
         if self.failed is not None or self._stopping.is_set():
             message = "the server is stopping; send the command again"
             raise Unavailable(message)
         if self._suffering:
             message = f"{_UNWRITABLE}; make room or repair the disk, then send it again"
             raise WriteRefused(message)
+
+    def _accept(self, envelope: Envelope, *, placed: bool) -> PendingCommand:
+        self._require_running()
         loop = asyncio.get_running_loop()
         appended = loop.create_future() if placed else None
         return PendingCommand(self._encode(envelope), loop, appended, loop.create_future())
@@ -265,7 +284,6 @@ class LogLoop:
                 self._fail_all(_STOPPED)
                 self.on_failure()
         finally:
-            self._lock_watch.stop()
             self._folding.stop()  # always, because a remaining thread would keep the process alive
             if self.failed is not None:
                 asyncio.run(self._abandon())
@@ -284,11 +302,13 @@ class LogLoop:
         self._folding.start()
         await self._recover()
         self._started.set()
-        self._lock_watch.start()
         resting = False
         while not self._stopping.is_set():
-            quiet = _QUIET if resting and self._lock_watch.works else _IDLE
+            quiet = _QUIET if resting else _IDLE
             arrived = self._inbox.take(_BUSY if self._sequencing.state.erasing else quiet)
+            if not self._runs_eraser and (arrived or self._finishing):
+                self._runs_eraser = True
+                self._seen = -1  # so that the next round is not skipped
             if damage := self._folding.damage or self.store.damage:
                 fail_callers(arrived, _STOPPED)
                 raise damage
@@ -364,7 +384,7 @@ class LogLoop:
         self._report_progress()
         facts = ERASE_LIMIT if self._finishing else BESIDE if self._inbox.users_write else FACTS
         proposed = proposals(self._sequencing.state, secrets.token_bytes, self._encode, facts)
-        if proposed:
+        if proposed and self._runs_eraser:
             await self.log.append(0, proposed)
         return done
 
@@ -405,8 +425,8 @@ class LogLoop:
             self._kept_house = time.monotonic()
             self._usage_erasing.keep()
             self._to_scrub = self._to_scrub or now()  # retention may have deleted usage records
-            self._expiring = True
-            if await self._rewriting.step():
+            self._expiring = self._upkeep
+            if self._upkeep and await self._rewriting.step():
                 self._to_scrub = self._to_scrub or now()
 
     async def _scrub(self) -> None:

@@ -7,15 +7,15 @@ must first take the folder's sequencing lock.
 from __future__ import annotations
 
 import secrets
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from functools import cached_property, partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from mnemolog.domain.ports.storage import Log, Store
+from mnemolog.domain.ports.usage import UsageRecord
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.edge_index.migration import drop_forgotten
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import Backend, build_services
 from mnemolog.runtime.command_signing import Signatory
@@ -51,7 +51,10 @@ class Parts:
     """The parts, started and stopped by `with`. Within it, `services` and `app` answer."""
 
     def __init__(self, settings: Settings, folder: Folder, signatory: Signatory) -> None:
-        """Open the folder. Raises Unavailable or Corrupt."""
+        """Open the folder. Raises Unavailable or Corrupt.
+
+        A command names no `model`. Then only the log runs: nothing is indexed, checked, or deleted by its age.
+        """
         self.settings = settings = apply_kept(settings)
         """With the values that the folder keeps now."""
         self._watch = watch = Instrumentation(create_tracing("embedded"))
@@ -65,6 +68,7 @@ class Parts:
                 settings.rules(),
                 write_wait=settings.write_wait,
                 command_days=settings.command_days,
+                upkeep=bool(settings.model),
                 recorder=counted,
                 watch=watch,
                 encode=signatory.encode,
@@ -81,10 +85,12 @@ class Parts:
 
         self.index = IndexThread(open_sources, make_lazy_index(folder, settings), projected=core.projected, watch=watch)
         self._folder = folder
-        self._retention = self._make_retention()
+        self._recorder = counted
+        self._retention = self._make_retention() if settings.model else None
         self._beside = [HostedThread("mnemolog-usage", UsageFlusher(counted, DataFolder(settings).usage))]
         checking = SelfCheck(folder.connection, core.store, folder.path / "last-whole", now)
-        self._beside.append(HostedThread("mnemolog-self-check", checking))
+        if settings.model:
+            self._beside.append(HostedThread("mnemolog-self-check", checking))
         self._asked = WaitingEmbedder(self.index.loading, settings.search_wait)
         open_search = partial(  # each event loop needs its own
             ScopedSearch,
@@ -119,14 +125,24 @@ class Parts:
 
     @property
     def _all(self) -> tuple[LogLoop | HostedThread, ...]:
-        return (self.core, self._retention, *self._beside)
+        return (self.core, *self._list_threads())
+
+    def _list_threads(self) -> list[HostedThread]:
+        return self._beside if self._retention is None else [self._retention, *self._beside]
 
     def _make_retention(self) -> HostedThread:
+        from mnemolog.projections.edge_index.migration import drop_forgotten  # loads the vector engine
+
         folder, core = self._folder, self.core
         places = [vectors(folder.vectors), core.not_scrubbed]
         ports = RetentionPorts(core.propose, core.store, folder.usage(), tidy=partial(drop_forgotten, folder.vectors))
         loop = EmbeddedRetention(self.settings, ports, now, self._watch.metrics, places)
         return HostedThread("mnemolog-retention", loop)
+
+    def _stop_retention(self) -> None:
+        """Stop the thread that runs now: new settings replace it."""
+        if self._retention is not None:
+            self._retention.stop()
 
     def apply_kept_settings(self) -> None:
         """Go on under the settings that the folder keeps now. Raises Corrupt, Unavailable."""
@@ -135,6 +151,8 @@ class Parts:
             return
         self.settings = settings
         self.core.change_policy(settings.rules(), settings.command_days)
+        if self._retention is None:
+            return
         former, self._retention = self._retention, self._make_retention()
         former.stop()
         self._retention.on_failure = former.on_failure
@@ -145,6 +163,22 @@ class Parts:
         from mnemolog.runtime.extraction.loop import build_learner
 
         return build_learner(settings, self._backend.propose, self.core.store, 1, self._backend.search)
+
+    def write_usage(self, more: Sequence[UsageRecord]) -> None:
+        """Block until the reads so far and `more` are in the usage log. Raises Unavailable."""
+
+        async def write(records: Sequence[UsageRecord]) -> None:
+            async with self._backend.deployment.usage() as usage:
+                await usage.write(records)
+
+        with self._recorder.writing:
+            try:
+                if records := [*self._recorder.take(), *more]:
+                    run_blocking(write(records))
+            except BaseException:
+                self._recorder.put_back()
+                raise
+            self._recorder.mark_written()
 
     def on_failure(self, end: Callable[[], None]) -> None:
         """Set what to call if a part fails: the others cannot continue without it."""
@@ -179,13 +213,14 @@ class Parts:
             last_work = stack.enter_context(ExitStack())
             for stop in (self.index.stop, self._asked.stop, *(thread.stop for thread in self._beside)):
                 stack.callback(stop)
-            stack.callback(lambda: self._retention.stop())  # noqa: PLW0108 -- new settings replace the thread
+            stack.callback(self._stop_retention)
             self.core.start()
             with report_failure(self._folder):  # before any call, so that none sees or changes what is to be erased
                 run_blocking(self._people.resume_erasures())
             last_work.callback(self.finish_erasures, indexing=False)
-            self.index.start()
-            for thread in (self._retention, *self._beside):
+            if self.settings.model:
+                self.index.start()
+            for thread in self._list_threads():
                 thread.start()
             self._stack = stack.pop_all()
         return self

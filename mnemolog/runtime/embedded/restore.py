@@ -30,7 +30,7 @@ from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.deployment import AuditLog
 from mnemolog.runtime.embedded.backup import DATABASE, MANIFEST, TAR, BackupManifest, digest_of
-from mnemolog.runtime.embedded.operator import decide_all
+from mnemolog.runtime.embedded.deciding import decide_all
 from mnemolog.runtime.embedded.views import open_views
 from mnemolog.runtime.embedded.working_folder import create_working_folder
 from mnemolog.runtime.process.progress_bar import ProgressBar

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from mnemolog.domain.ports.retention import Due, OnSwept, SweptCounts
 from mnemolog.domain.values.times import DAY
 from mnemolog.runtime.ports import Deployment
+from mnemolog.runtime.settings.kept import apply_kept
 from mnemolog.runtime.settings.nightly import NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import Propose
@@ -25,18 +26,20 @@ class DeploymentSweeps:
 
     def find_next(self, now: int) -> int:
         """Return the time (µs) of the next nightly sweep."""
-        return NightlySchedule(self._settings.retention_at, self._settings.retention_zone).last(now + DAY)
+        settings = apply_kept(self._settings)  # a folder's values may change while it is open
+        return NightlySchedule(settings.retention_at, settings.retention_zone).last(now + DAY)
 
     async def run(self, as_of: int, tenant: str | None, on_swept: OnSwept) -> tuple[SweptCounts, SweptCounts]:
         """Sweep all tenants or one; return what was deleted and what was refused."""
+        settings = apply_kept(self._settings)
         async with self._deployment.usage() as usage:
             worker = Retention(
                 self._due,
                 self._propose,
-                self._settings.rules(),
+                settings.rules(),
                 secrets.token_bytes,
                 usage=usage,
-                rate=float(self._settings.retention_rate),
+                rate=float(settings.retention_rate),
                 reported=on_swept,
             )
             report = await worker.sweep(as_of, tenant)

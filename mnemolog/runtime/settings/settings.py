@@ -247,9 +247,12 @@ class Settings:
         """Return the key that all gateways share; None if none is set."""
         return bytes.fromhex(self.token_key) if self.token_key else None
 
-    def get_embed_url(self) -> str:
-        """Return where texts are sent to be embedded; empty if the model runs in the process."""
-        return self.embed_url if self.model.startswith("api:") else ""
+    def describe_embedding_endpoint(self) -> str:
+        """Return where texts are sent to be embedded, and in which form; empty if the model runs in the process."""
+        if not self.model.startswith("api:") or not self.embed_url:
+            return ""
+        form = self.embed_dimensions, self.embed_query_prefix, self.embed_text_prefix
+        return f"{self.embed_url.rstrip('/')} {form}"
 
     def rules(self) -> Rules:
         """Return the settings that decisions depend on."""

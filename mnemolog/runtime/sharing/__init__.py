@@ -8,6 +8,8 @@ and repeats its call with the same idempotency key.
     holder      runs the service and answers calls
     programs    what the holder does differently for each caller
     idle        a program's standing request for idle learning
+    command_guest, publishing, command_calls
+                the operator's commands as guests, and what they send
     helper      a holder in a child process, for programs that cannot be one
     protocol    the channel's messages; `listener` and `guest` are its two ends
 """

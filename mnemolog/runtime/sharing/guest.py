@@ -10,13 +10,13 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
 
 from mnemolog.domain.values.errors import FolderInUse
 from mnemolog.files import FileLock
 from mnemolog.runtime.sharing.protocol import (
     ADDRESS,
     CHANNEL,
+    HAND_OVER,
     LOOPBACK,
     Call,
     Connection,
@@ -36,12 +36,12 @@ _POLL = 0.05
 class Guest:
     """Calls whoever holds a folder. Thread-safe; keeps one connection for each simultaneous call."""
 
-    def __init__(self, folder: Path, model: str | None, *, exclusive: bool = False, embed_url: str = "") -> None:
-        """A guest that does not search needs no `model`."""
+    def __init__(self, folder: Path, model: str | None, *, exclusive: bool = False, endpoint: str = "") -> None:
+        """The operator's commands do not search, and have no `model`."""
         self.lock = FileLock(folder / "sequencing.lock")
         """The holder's lock, to look at."""
         self._folder, self._model, self._exclusive = folder, model, exclusive
-        self._embed_url = embed_url
+        self._endpoint = endpoint
         self._idle: deque[Connection] = deque()
         self._busy: set[Connection] = set()
         self._aborted = False
@@ -70,12 +70,9 @@ class Guest:
         try:
             if self._aborted:
                 raise ConnectionAbortedError
-            header = call._asdict()
-            connection.send(header, header.pop("arguments"))
-            header, body = connection.receive()
+            return _make_call(connection, call)
         finally:
             self._busy.discard(connection)
-        return Reply(**header, body=body)
 
     def abort(self) -> None:
         """Make all present and future calls raise HolderGone, from any thread."""
@@ -127,25 +124,43 @@ class Guest:
             with locate_socket(self._folder / CHANNEL) as path:
                 connection.socket.connect((LOOPBACK, port) if port else path)
             connection.authenticate(secret, as_holder=False)
-            self._accept_greeting(connection.receive()[0])
+            self._accept_greeting(connection)
         return connection
 
-    def _accept_greeting(self, header: dict[str, Any]) -> None:
+    def _accept_greeting(self, connection: Connection) -> None:
+        header, _ = connection.receive()
         if header["version"] != get_version():
             reason = f"runs mnemolog {header['version']}, not {get_version()}: restart both with one version"
             raise self._explain(reason)
         greeting = Greeting(**header)
+        if self._model is None:  # the operator's commands work beside any holder
+            return
+        if not greeting.model:  # a command holds the folder, and cannot search
+            _make_call(connection, Call(HAND_OVER))
+            raise HolderGone
         if greeting.reserved_for not in {None, os.getpid()}:
             reason = "has asked to be alone (exclusive=True): close the memory there"
         elif self._exclusive and greeting.reserved_for is None:
             reason = "shares it, so this memory cannot be alone (exclusive=True): close the other one"
-        elif self._model is not None and not _is_same_model(greeting.model, self._model):
+        elif not _is_same_model(greeting.model, self._model):
             reason = f"uses the embedding model {greeting.model}, not {self._model}: give both the same MNEMOLOG_MODEL"
-        elif self._embed_url and greeting.embed_url.rstrip("/") != self._embed_url.rstrip("/"):
-            reason = "sends texts to another endpoint to embed them: give both the same MNEMOLOG_EMBED_URL"
+        elif self._endpoint and greeting.endpoint != self._endpoint:
+            reason = "embeds texts elsewhere, or in another form: give both the same MNEMOLOG_EMBED_* settings"
         else:
             return
         raise self._explain(reason)
+
+
+def _make_call(connection: Connection, call: Call) -> Reply:
+    header = call._asdict()
+    del header["on_progress"]
+    connection.send(header, header.pop("arguments"))
+    while True:
+        header, body = connection.receive()
+        if "progress" not in header:
+            return Reply(**header, body=body)
+        if call.on_progress is not None:
+            call.on_progress(*header["progress"])
 
 
 def _is_same_model(one: str, other: str) -> bool:

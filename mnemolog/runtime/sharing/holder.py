@@ -19,26 +19,30 @@ from mnemolog.files import FileLock
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder, SequencingLock, check_clock
 from mnemolog.runtime.embedded.parts import Parts
-from mnemolog.runtime.embedded.scrubbing import is_quick
+from mnemolog.runtime.embedded.scrubbing import is_dirty, is_quick
 from mnemolog.runtime.embedded.tenants import choose_tenant
 from mnemolog.runtime.settings.settings import OF_EMBEDDING, Settings
+from mnemolog.runtime.sharing.command_calls import dump_error, dump_outcomes, parse_commands, parse_reads
 from mnemolog.runtime.sharing.guest import Guest
 from mnemolog.runtime.sharing.listener import Listener
 from mnemolog.runtime.sharing.programs import Program
 from mnemolog.runtime.sharing.protocol import (
+    APPEND,
     DESCRIBE_MODEL,
     FINISH_ERASURES,
     HAND_OVER,
     HANDOVER_LOCK,
     LEARN_WHEN_IDLE,
     OPEN,
-    PROGRAM_ACTOR,
+    RECORD_READS,
     Call,
     Greeting,
     HolderGone,
     Reply,
     get_version,
 )
+from mnemolog.service.context import OPERATOR
+from mnemolog.service.errors import ServiceError
 from mnemolog.service.rpc import answer_call
 from mnemolog.service.services import find_signature
 
@@ -61,7 +65,7 @@ class Dispatcher:
         reserved_for: int | None = None,
     ) -> None:
         """`hand_over` makes way for a server; a server itself has none."""
-        self._greeting = Greeting(get_version(), settings.model, reserved_for, settings.get_embed_url())
+        self._greeting = Greeting(get_version(), settings.model, reserved_for, settings.describe_embedding_endpoint())
         self._settings = settings
         self._folder = folder
         self._parts = parts
@@ -70,7 +74,7 @@ class Dispatcher:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
         self._endless: set[asyncio.Task[Any]] = set()
-        """The tasks that only end by being cancelled."""
+        """The tasks that closing does not wait for."""
         self._programs: dict[str, Program] = {}
         self._stack = ExitStack()
 
@@ -96,9 +100,9 @@ class Dispatcher:
             await asyncio.gather(*self._tasks, *self._endless, return_exceptions=True)
 
     def submit(self, call: Call) -> Future[Reply]:
-        """Begin a call. Only idle learning can be cancelled. This, or the future, may raise HolderGone."""
+        """Begin a call; see `_ends_with_caller` for cancelling. This, or the future, may raise HolderGone."""
         pending: Future[Reply] = Future()
-        if call.operation != LEARN_WHEN_IDLE:
+        if not _ends_with_caller(call):
             pending.set_running_or_notify_cancel()
         removed = self._folder.is_removed()
         with self._lock:
@@ -109,7 +113,7 @@ class Dispatcher:
 
     def _begin(self, call: Call, pending: Future[Reply]) -> None:
         task = asyncio.create_task(self._answer_call(call))
-        tasks = self._endless if call.operation == LEARN_WHEN_IDLE else self._tasks
+        tasks = self._endless if _ends_with_caller(call) else self._tasks
         tasks.add(task)
         task.add_done_callback(tasks.discard)
         task.add_done_callback(partial(_pass_reply, pending))
@@ -135,14 +139,34 @@ class Dispatcher:
     async def _answer_call(self, call: Call) -> Reply:
         if call.operation == OPEN:
             self._parts.apply_kept_settings()
-            return Reply(HTTPStatus.OK, (call.tenant or choose_tenant(self._folder)).encode())
+            tenant = call.tenant or ("" if call.actor == OPERATOR else choose_tenant(self._folder))
+            return Reply(HTTPStatus.OK, tenant.encode())
+        if call.operation == RECORD_READS:
+            await asyncio.to_thread(self._parts.write_usage, parse_reads(call.arguments))
+            return Reply(HTTPStatus.OK)
         if call.operation == FINISH_ERASURES:
             return await self._finish_erasures(call)
         if call.operation == HAND_OVER:
             return self._make_way()
         if call.operation == DESCRIBE_MODEL:
-            embedding = {name: getattr(self._settings, name) for name in OF_EMBEDDING}
+            embedding = {name: getattr(self._settings, name) for name in OF_EMBEDDING if self._settings.model}
             return Reply(HTTPStatus.OK, json.dumps(embedding).encode())
+        return await (self._answer_command(call) if call.actor == OPERATOR else self._answer_program(call))
+
+    async def _answer_command(self, call: Call) -> Reply:
+        try:
+            with self._folder.translate_damage():
+                if call.operation == APPEND:
+                    outcomes = await self._parts.core.decide_records(parse_commands(call.arguments))
+                    return Reply(HTTPStatus.OK, dump_outcomes(outcomes))
+                ctx = self._find_program(call).make_context(call)
+                result = await self._parts.services.call(ctx, call.operation, json.loads(call.arguments))
+        except MnemologError as error:
+            return dump_error(error)
+        body = b"" if result is None else result.model_dump_json(exclude_unset=True).encode()
+        return Reply(HTTPStatus.OK, body, erased=find_signature(call.operation).erases)
+
+    async def _answer_program(self, call: Call) -> Reply:
         program = self._find_program(call)
         if call.operation == LEARN_WHEN_IDLE:
             await program.learn_when_idle()
@@ -152,9 +176,10 @@ class Dispatcher:
 
     async def _finish_erasures(self, call: Call) -> Reply:
         """Scrub the files. That pauses all writes, which no caller may ask of a server for long, nor a command."""
-        spared = self._hand_over is None or call.actor != PROGRAM_ACTOR
+        spared = self._hand_over is None or (call.actor == OPERATOR and bool(self._settings.model))
         if spared and not is_quick(self._folder):
-            return Reply(HTTPStatus.CONFLICT, _TOO_LARGE.encode())
+            remains = self._parts.core.sequencing.erasing or is_dirty(self._folder)
+            return Reply(HTTPStatus.CONFLICT, _TOO_LARGE.encode()) if remains else Reply(HTTPStatus.OK)
         await asyncio.to_thread(self._parts.purge_erased)
         return Reply(HTTPStatus.OK)
 
@@ -163,6 +188,17 @@ class Dispatcher:
             return Reply(HTTPStatus.CONFLICT)
         self._hand_over()
         return Reply(HTTPStatus.OK)
+
+
+def _ends_with_caller(call: Call) -> bool:
+    """Tell whether a call is cancelled when its caller or its holder ends.
+
+    An operator's erasure may take long, and can be interrupted and repeated at any point.
+    """
+    if call.actor == OPERATOR:
+        with suppress(ServiceError):  # the holder's own operations are no use cases
+            return find_signature(call.operation).erases
+    return call.operation == LEARN_WHEN_IDLE
 
 
 def _pass_reply(pending: Future[Reply], task: asyncio.Task[Reply]) -> None:
@@ -201,10 +237,10 @@ class HolderThread(threading.Thread):
     def run(self) -> None:
         """Open the folder, answer calls, and close it."""
         try:
-            check_clock(self.folder)
-            self.folder.token_key()  # marks the folder as used, so that the loss of its database is noticed
             signatory = Signatory(self._settings)
-            signatory.ready()
+            if self._settings.model:  # a command may only read, and says so itself if it cannot sign
+                check_clock(self.folder)
+                self.folder.token_key()  # marks the folder as used, so that the loss of its database is noticed
             parts = Parts(self._settings, self.folder, signatory)
             parts.on_failure(self.stop)
             with parts, asyncio.Runner(loop_factory=lambda: self._loop) as runner:

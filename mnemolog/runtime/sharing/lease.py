@@ -2,7 +2,8 @@
 
 1. Leases of one process with the same embedding model share their way to the folder. The last one closes it.
 2. A holder is looked for when a call needs one, so an idle guest costs nothing.
-3. Three kinds of process cannot run the service, and start a helper instead: one whose threads are greenlets, one that
+3. A command holds a folder without an embedding model, and so makes way as soon as a program or a server comes.
+4. Three kinds of process cannot run the service, and start a helper instead: one whose threads are greenlets, one that
    is ending, and a fork of a holder, which has copies of SQLite's and the model's state without their threads.
 """
 
@@ -37,7 +38,16 @@ from mnemolog.runtime.settings.settings import OF_EMBEDDING, OF_PROGRAM, Setting
 from mnemolog.runtime.sharing.guest import LEAST_PATIENCE, LONGEST_SILENCE, Guest
 from mnemolog.runtime.sharing.helper import HelperProcess
 from mnemolog.runtime.sharing.idle import IdleLearningRequest
-from mnemolog.runtime.sharing.protocol import FINISH_ERASURES, HANDOVER_LOCK, OPEN, Call, HolderGone, Reply
+from mnemolog.runtime.sharing.protocol import (
+    FINISH_ERASURES,
+    HANDOVER_LOCK,
+    OPEN,
+    PROGRAM_ACTOR,
+    RECORD_READS,
+    Call,
+    HolderGone,
+    Reply,
+)
 
 if TYPE_CHECKING:
     from mnemolog.runtime.sharing.holder import HolderThread
@@ -45,82 +55,118 @@ if TYPE_CHECKING:
 _log = logging.getLogger(__name__)
 _AT_ONCE = 16
 _FINALIZER_WAIT = 3.0
+_YIELD_SECONDS = 1.0
+"""How long a command that has made way for a program leaves the folder to it."""
 _CLOSED = "this memory has been closed; open it again"
 
 
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """Who uses a lease: the settings that it has `named`, its tenant if it names one, and its actor in the log."""
+
+    named: Mapping[str, Any]
+    tenant: str | None = None
+    actor: str = PROGRAM_ACTOR
+
+
+def open_for_program(path: Path | None, caller: Caller, patience: float, *, exclusive: bool) -> FolderLease:
+    """Open a folder for a program. Without a `path` it is a temporary one, which ends with the lease."""
+    data = (path.expanduser() if path else Path(tempfile.mkdtemp(prefix="mnemolog-"))).resolve()
+    embedding = {name: value for name, value in caller.named.items() if name in OF_EMBEDDING}
+    settings = Settings(data=data, no_auth=True, tenant_rate=0, usage="off", **embedding)
+    return FolderLease(settings, caller, patience, exclusive=exclusive, temporary=path is None)
+
+
 class FolderLease:
-    """One client's access to a folder, as one tenant. Thread-safe, and usable after a fork."""
+    """One caller's access to a folder. Thread-safe, and usable after a fork."""
 
     def __init__(
-        self, path: Path | None, named: Mapping[str, Any], tenant: str | None, patience: float, *, exclusive: bool
+        self, settings: Settings, caller: Caller, patience: float, *, exclusive: bool = False, temporary: bool = False
     ) -> None:
-        """Open the folder with the `named` settings, and create it if necessary.
+        """Open the folder, and create it if necessary. This process uses `settings` if it becomes the holder.
 
-        Without a `path`, the folder is a temporary one, which ends with this lease.
         Raises FolderInUse, Unavailable, Corrupt, ImportError.
         """
-        self._temporary: tuple[int, Path] | None = None
-        """The process that has made a temporary folder, and the folder."""
-        if path is None:
-            path = Path(tempfile.mkdtemp(prefix="mnemolog-")).resolve()
-            self._temporary = os.getpid(), path
-        embedding = {name: value for name, value in named.items() if name in OF_EMBEDDING}
-        settings = Settings(data=path, no_auth=True, tenant_rate=0, usage="off", **embedding)
-        own = {name: value for name, value in named.items() if name in OF_PROGRAM}
+        own = {name: value for name, value in caller.named.items() if name in OF_PROGRAM}
+        self.has_erased = False
+        self._path = settings.data
+        self._deleted_by = os.getpid() if temporary else None
+        self._actor = caller.actor
         self._program = json.dumps(own, sort_keys=True) if own else ""
+        self._records_reads = False
         self._learns_when_idle = bool(own.get("learn_after"))
         self._idle_learning: IdleLearningRequest | None = None
         self._patience = max(patience, LEAST_PATIENCE)
-        self._erased = False
         with _process.lock:
             self._folder = _folders.setdefault((settings, exclusive), _SharedFolder(settings, exclusive=exclusive))
         try:
             self._folder.add(self)
-            keep_settings(path, named)  # first, or a holder could erase something under the former values
-            reply = self._folder.call(Call(OPEN, tenant or ""), self._patience, create=True)
+            keep_settings(self._path, caller.named)  # first, or a holder could erase something under the former values
+            reply = self._folder.call(Call(OPEN, caller.tenant or "", actor=self._actor), self._patience, create=True)
             self._tenant = _require_success(reply).decode()
+            self._records_reads = own.get("usage", "off") != "off"
             self._request_idle_learning()
         except BaseException:
             self.release()
             raise
 
     def call(self, operation: str, arguments: bytes, key: str | None) -> Reply:
-        """Run a use case. Raises FolderInUse, MemoryClosed, and what opening raises."""
-        return self._note_erasure(self._folder.call(self._prepare(operation, arguments, key), self._patience))
+        """Run a use case for the caller's tenant. Raises FolderInUse, MemoryClosed, and what opening raises."""
+        return self.send(Call(operation, self._tenant, key, arguments))
 
     async def acall(self, operation: str, arguments: bytes, key: str | None) -> Reply:
         """Do the same without blocking the event loop."""
-        return self._note_erasure(await self._folder.acall(self._prepare(operation, arguments, key), self._patience))
+        return await self.asend(Call(operation, self._tenant, key, arguments))
 
-    def stop_idle_learning(self) -> None:
+    def send(self, call: Call) -> Reply:
+        """Make any call as this lease's caller."""
+        return self._note_erasure(self._folder.call(self._prepare(call), self._patience))
+
+    async def asend(self, call: Call) -> Reply:
+        """Do the same without blocking the event loop."""
+        return self._note_erasure(await self._folder.acall(self._prepare(call), self._patience))
+
+    def interrupt(self) -> None:
+        """Give up the calls in flight, and all that `release` would wait for."""
+        self.has_erased = self._records_reads = False
+        self._folder.interrupt(self)
+
+    def _stop_idle_learning(self) -> None:
         """End the learning from this program's idle conversations."""
         self._learns_when_idle = False
         if self._idle_learning is not None:
             self._idle_learning.stop()
 
-    def finish_erasures(self) -> None:
-        """Wait until what this lease has erased is in no file, whoever holds the folder, or log why it is not."""
-        if self._erased:
-            self._erased = False
-            try:
-                _require_success(self._folder.call(Call(FINISH_ERASURES), self._patience))
-            except MnemologError as error:
-                if self._folder.exists():
-                    _log.warning("erased data may stay in the folder's files for now: %s", error)
+    def require_erasures_finished(self) -> None:
+        """Wait until what this lease has erased is in no file, whoever holds the folder. Raises Unavailable."""
+        erased, self.has_erased = self.has_erased, False
+        if erased and not self._folder.is_closed_with(self):  # closing does the same, and reports a failure
+            _require_success(self._folder.call(Call(FINISH_ERASURES, actor=self._actor), self._patience))
+
+    def finish(self) -> None:
+        """End idle learning, have this lease's reads recorded, and its erasures finished or the reason logged."""
+        self._stop_idle_learning()
+        if self._records_reads:
+            self._records_reads = False
+            self._folder.tell_holder(Call(RECORD_READS))
+        try:
+            self.require_erasures_finished()
+        except MnemologError as error:
+            if self._folder.exists():
+                _log.warning("erased data may stay in the folder's files for now: %s", error)
 
     def release(self) -> None:
         """End the access."""
         try:
-            self.stop_idle_learning()
-            self.finish_erasures()
+            self.finish()
         finally:
             self._folder.remove(self)
             self.delete_if_temporary()
 
     def delete_if_temporary(self) -> None:
         """Delete a temporary folder, unless this process is a fork of the one that has made it."""
-        if self._temporary is not None and self._temporary[0] == os.getpid():
-            shutil.rmtree(self._temporary[1], ignore_errors=True)
+        if self._deleted_by == os.getpid():
+            shutil.rmtree(self._path, ignore_errors=True)
 
     def abandon(self) -> None:
         """Release the lease from a finalizer, which may interrupt a thread that has a lock which closing needs."""
@@ -137,15 +183,15 @@ class FolderLease:
             _thread.start_new_thread(release, ())  # unlike `Thread.start`, this takes no lock
             done.acquire(timeout=_FINALIZER_WAIT)
 
-    def _prepare(self, operation: str, arguments: bytes, key: str | None) -> Call:
+    def _prepare(self, call: Call) -> Call:
         if self not in self._folder.leases:
             raise MemoryClosed(_CLOSED)
         self._request_idle_learning()
-        return Call(operation, self._tenant, key, arguments, program=self._program)
+        return call._replace(actor=self._actor, program=self._program)
 
     def _note_erasure(self, reply: Reply) -> Reply:
         if reply.erased:
-            self._erased = True
+            self.has_erased = True
         return reply
 
     def _request_idle_learning(self) -> None:
@@ -183,7 +229,12 @@ class _SharedFolder:
     def make_guest(self) -> Guest:
         """Return a guest with connections of its own."""
         settings = self._settings
-        return Guest(settings.data, settings.model, exclusive=self._exclusive, embed_url=settings.get_embed_url())
+        return Guest(
+            settings.data,
+            settings.model or None,
+            exclusive=self._exclusive,
+            endpoint=settings.describe_embedding_endpoint(),
+        )
 
     def exists(self) -> bool:
         """Return whether there is a log at the folder's path."""
@@ -200,6 +251,27 @@ class _SharedFolder:
             self.leases.discard(lease)
             if not self.leases:
                 self.let_go()
+
+    def is_closed_with(self, lease: FolderLease) -> bool:
+        """Return whether a command holds the folder here, and releasing this lease closes it."""
+        holder = self._holder
+        return not self._settings.model and holder is not None and holder.is_alive() and self.leases == {lease}
+
+    def interrupt(self, lease: FolderLease) -> None:
+        """End the calls to another process if this lease is the only one. They are not repeated."""
+        if self.leases == {lease}:
+            self.leases.clear()
+            guest, self._guest = self._guest, self.make_guest()
+            guest.abort()
+            guest.disconnect()
+
+    def tell_holder(self, call: Call) -> None:
+        """Make a call that is not worth a wait, or a new holder. An error in the reply is logged."""
+        with suppress(HolderGone, MnemologError):
+            pending = self.submit_here(call)
+            reply = pending.result() if pending else self._guest.call(call, LEAST_PATIENCE)
+            if reply.status != HTTPStatus.OK:
+                _log.warning("%s", reply.body.decode())
 
     def let_go(self) -> None:
         """Stop holding the folder, or being its guest, until the next call."""
@@ -265,7 +337,11 @@ class _SharedFolder:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         if FileLock(path / HANDOVER_LOCK).is_locked() or self._guest.lock.is_locked():
             return
+        made_way = self._holder is not None or self._helper is not None
         self.let_go()
+        if made_way and not self._settings.model:
+            time.sleep(_YIELD_SECONDS)
+            return
         reserved_for = os.getpid() if self._exclusive else None
         if _process.needs_helper or not inspect.isbuiltin(_thread.start_new_thread):  # gevent has replaced it
             self._helper = HelperProcess()
@@ -327,8 +403,7 @@ def _let_go_of_all() -> None:
         folders = list(_folders.values())
     for folder in folders:
         for lease in folder.leases.copy():
-            lease.stop_idle_learning()
-            lease.finish_erasures()
+            lease.finish()
         folder.let_go()
     finish_loading()
 

@@ -106,10 +106,12 @@ class Listener:
             del self._connections[connection]
 
     def _answer(self, connection: Connection, call: Call) -> None:
-        pending = self._submit(call)
+        progress: list[tuple[str, int, int]] = []
+        pending = self._submit(call._replace(on_progress=lambda *step: progress.append(step)))
         try:
             while wait([pending], HEARTBEAT).not_done:
-                connection.send({})
+                steps, progress[:] = progress[-1:], []
+                connection.send({"progress": steps[0]} if steps else {})
         finally:
             pending.cancel()  # only a call that is meant to end with its guest can be cancelled
         header = pending.result()._asdict()

@@ -47,6 +47,8 @@ class Program:
     def make_context(self, call: Call) -> Context:
         """Return the context of one of the program's calls."""
         ctx = Context(Principal(call.tenant, call.actor, rights=RIGHTS), call.key, usage=self._usage)
+        if call.on_progress is not None:
+            ctx.on_progress = call.on_progress
         if self._settings.extract_url:
             ctx.idle_learner = self._tag if self._settings.learn_after else ""
         return ctx

@@ -17,7 +17,7 @@ import socket
 import struct
 import sys
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -37,6 +37,10 @@ FINISH_ERASURES = "folder.finish_erasures"
 HAND_OVER = "folder.hand_over"
 DESCRIBE_MODEL = "folder.describe_model"
 LEARN_WHEN_IDLE = "folder.learn_when_idle"
+APPEND = "folder.append"
+"""Decide commands that the operator has encoded."""
+RECORD_READS = "folder.record_reads"
+"""Write the usage log now, with any further records."""
 
 PROGRAM_ACTOR = "anonymous"
 HEARTBEAT = 0.5
@@ -55,6 +59,7 @@ class Call(NamedTuple):
     """An operation with its arguments as JSON. `key` is its idempotency key.
 
     Facts and usage records name the `actor`. `program` has the caller's own settings as JSON, if there are any.
+    `on_progress` stays in the caller's process, and is told how far a long call has come.
     """
 
     operation: str
@@ -63,6 +68,7 @@ class Call(NamedTuple):
     arguments: bytes = b""
     actor: str = PROGRAM_ACTOR
     program: str = ""
+    on_progress: Callable[[str, int, int], None] | None = None
 
 
 class Reply(NamedTuple):
@@ -77,13 +83,13 @@ class Reply(NamedTuple):
 class Greeting(NamedTuple):
     """What a holder tells each guest. `reserved_for` is the process that asked to be alone.
 
-    `embed_url` is where the holder sends texts to be embedded, if its `model` runs elsewhere.
+    A command has no `model`. `endpoint` is where the holder sends texts to be embedded, if its `model` runs elsewhere.
     """
 
     version: str
     model: str
     reserved_for: int | None
-    embed_url: str = ""
+    endpoint: str = ""
 
 
 class Connection:

@@ -151,6 +151,13 @@ def test_texts_and_keys_go_only_to_the_endpoint_that_their_program_named(folder,
     assert b"key-of" not in read_folder(folder)
 
 
+def test_a_program_that_embeds_elsewhere_is_refused(folder, endpoints):
+    first, second = ({"model": "api:small", "embed_url": endpoint.url} for endpoint in endpoints)
+    endpoints[0].answer = lambda handler: models.written(handler, 400, b"{}")
+    with Memory(folder, settings=first), pytest.raises(FolderInUse, match="embeds texts elsewhere"):
+        Memory(folder, settings=second)
+
+
 def test_idle_learning_outlasts_the_holder_and_ends_with_its_program(folder, endpoints, start):
     ended, lasting = endpoints
     holder = start("-c", HOLD)

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.runtime.command_line import Run, begin, made
+from mnemolog.domain.aggregates.access import CreateToken, NewToken, NewTokenTarget
+from tests.unit.runtime.command_line import Run, begin, bring, facts, made
 
 pytestmark = pytest.mark.unit
 
@@ -56,10 +57,16 @@ def test_a_credential_may_end(kind: str, run: Run) -> None:
         assert (refused.code, "--expires" in refused.err) == (2, True)
 
 
-def test_a_secret_is_told_however_long_the_decision_takes(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The folder may hold commands that are decided first: there is a limit only to the wait for another process."""
-    monkeypatch.setattr("mnemolog.runtime.embedded.operator._WAIT", 0.0)
+def test_a_secret_is_told_after_the_commands_that_wait_in_the_folder(run: Run, data: Path) -> None:
+    """Those are decided while the folder is opened, so they do not count against the wait for a write."""
+    begin(data)
+    for number in range(20):
+        bring(
+            data,
+            CreateToken(target=NewTokenTarget(token=f"t-{number}", token_sha256=f"{number:064}"), parts=(NewToken(),)),
+        )
     assert made(run("clients", "create", "--tenant", "acme", "--json"))["secret"]
+    assert len(facts(data)) == 21
 
 
 def test_for_people_there_is_a_line_to_paste(run: Run) -> None:

@@ -107,7 +107,7 @@ def test_guarantee_8_where_a_tenant_must_sign_only_what_is_signed_counts(run: Ru
     assert run("tokens", "create", "--tenant", "other", "--user", "ann").code == 0, "who must not sign does not notice"
     shown = [json.loads(line) for line in run("outcomes", "tail", "--json").out.splitlines()]
     assert [one["reason"] for one in shown if one["status"] == "rejected"] == [Reason.UNSIGNED]
-    actors = {fact.headers["actor"] for fact in facts(data) if fact.value is not None}
+    actors = {fact.headers.get("actor") for fact in facts(data) if fact.value is not None}
     assert {"operator/publish", "operator/cli", "worker/eraser", "worker/retention"} <= actors
     said = run("audit", "verify")
     assert (said.code, said.out.splitlines()[-1]) == (0, "nothing differs"), said

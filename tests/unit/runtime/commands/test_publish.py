@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import io
-import itertools
 import json
-import math
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -102,10 +99,8 @@ def test_no_message_shows_what_a_file_of_secrets_holds(raw: bytes, run: Run, tmp
 def test_outcomes_are_heard_however_long_the_decision_takes(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The folder may hold commands that are decided first, with pages of outcomes: all are read before time is up."""
-    looks = itertools.chain([0.0], itertools.repeat(math.inf))
-    monkeypatch.setattr("mnemolog.cli.publish.time", SimpleNamespace(monotonic=looks.__next__))
-    monkeypatch.setattr("mnemolog.cli.publish._PAGE", 1)
+    monkeypatch.setattr("mnemolog.cli.publish._PATIENCE", 1e-9)
+    monkeypatch.setenv("MNEMOLOG_WRITE_WAIT", "1e-9")
     report, said = published(run, lines(tmp_path / "in.jsonl", memory("one"), memory("two"), memory("three")))
     assert (report["accepted"], said.code) == (3, 0)
 

@@ -1,30 +1,25 @@
-"""A server with nothing to do does nothing, and still hears at once of what other processes hand it."""
+"""A server with nothing to do does nothing, and still hears of what is handed to it."""
 
 from __future__ import annotations
 
 import asyncio
-import sys
 from pathlib import Path
 
 import pytest
 
 from mnemolog.domain.aggregates.access import CreateToken, NewToken, NewTokenTarget
+from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.rules import Rules
 from mnemolog.runtime.data_folder import Folder, SequencingLock
 from mnemolog.runtime.embedded import log_loop
-from mnemolog.runtime.embedded.file_watcher import LockWatch
 from mnemolog.runtime.embedded.log_loop import LogLoop
-from mnemolog.runtime.embedded.operator import LocalOperator
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.operator import envelope_of
 from tests.waiting import until
 
 pytestmark = pytest.mark.unit
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere the file is looked at")
-def test_a_quiet_server_rests_until_an_operator_s_command_wakes_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_quiet_server_rests_until_a_command_wakes_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By itself it would look an hour later here."""
     monkeypatch.setattr(log_loop, "_QUIET", 3_600.0)
     folder, rounds = Folder(tmp_path), 0
@@ -45,21 +40,26 @@ def test_a_quiet_server_rests_until_an_operator_s_command_wakes_it(
         try:
             until(lambda: waits and waits[-1] == 3_600.0)
             assert rounds < 10
-            asyncio.run(_commanded(tmp_path))
+            asyncio.run(core.decide_records([_make_command()]))
             until(lambda: waits[-1] == 3_600.0)
         finally:
             core.stop()
 
 
-async def _commanded(path: Path) -> None:
+def test_a_command_that_an_earlier_release_appends_to_the_file_is_decided(tmp_path: Path) -> None:
+    folder = Folder(tmp_path)
+    with SequencingLock(folder):
+        core = LogLoop(folder, Rules())
+        core.start()
+        log = Folder(tmp_path).log()
+        try:
+            asyncio.run(log.append(0, [_make_command()]))
+            until(lambda: asyncio.run(log.end(0)) == 1)
+        finally:
+            asyncio.run(log.close())
+            core.stop()
+
+
+def _make_command():
     target = NewTokenTarget(token="t-1", token_sha256="0" * 64)
-    async with LocalOperator(Settings(data=path)) as operator:
-        await operator.submit("acme", CreateToken(target=target, parts=(NewToken(),)))
-
-
-def test_a_lock_that_cannot_be_watched_is_no_trouble(tmp_path: Path) -> None:
-    """The server then looks at the file itself."""
-    watch = LockWatch(tmp_path / "not-there", lambda: None)
-    watch.start()
-    assert not watch.works
-    watch.stop()
+    return encode_command(envelope_of("acme", CreateToken(target=target, parts=(NewToken(),))))

@@ -22,7 +22,8 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import open_audit_log, operator
+from mnemolog.runtime.connection import connect, open_store
+from mnemolog.runtime.deployment import open_audit_log
 from mnemolog.runtime.retention.erasure_list import apply
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.retention.eraser import proposals
@@ -159,9 +160,9 @@ def test_guarantee_7_a_list_takes_what_was_erased_later_and_nothing_else(seed: i
             last = await _there(here.log)
         known = list_file.read(tmp_path / "list")
         settings = replace(settings, data=copy.parent)
-        async with open_audit_log(settings) as here, operator(settings) as held:
+        async with connect(settings) as connection, open_audit_log(settings) as here, open_store(settings) as store:
             before = await _there(here.log)
-            assert (await apply(here, held.propose, held.store, known, lambda *_: None)).erased
+            assert (await apply(here, connection.propose, store, known, lambda *_: None)).erased
             after = await _there(here.log)
             left = await find_returned(here.log, 1, known)
         assert not {thing for thing in left.things if thing.how == "erased"}
