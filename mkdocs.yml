@@ -35,6 +35,7 @@ nav:
   - Guides:
       - Recall: recall.md
       - Learning and undo: learning.md
+      - Corrections: corrections.md
       - Importing: importing.md
       - Data folders: folders.md
       - Embedding models: models.md

@@ -126,3 +126,16 @@ def test_messages_of_other_writers_and_earlier_releases_keep_their_meaning(sessi
         )
     others = [{"role": "system", "content": "Be brief."}, {"role": "assistant", "content": "These?"}]
     assert asyncio.run(session.get_items()) == [*others, ITEMS[1], ITEMS[3]]
+
+
+def test_what_an_undo_has_withdrawn_reaches_no_model(session: MnemologSession, tmp_path: Path) -> None:
+    """A call whose other half is withdrawn, and the reasoning before it, would make the API refuse the request."""
+    reasoning = {"type": "reasoning", "id": "r", "summary": []}
+    asyncio.run(session.add_items([ITEMS[0], reasoning, ITEMS[1]]))
+    asyncio.run(session.add_items(ITEMS[2:]))
+    with Memory(tmp_path / "data") as memory:
+        output = memory.conversation("ticket/4711", user="ann").messages()[3]
+        memory.undo(conversation="ticket/4711", user="ann", since=output.created).apply()
+    for limit in (None, 1):
+        assert asyncio.run(session.get_items(limit)) == ITEMS[:1]
+    assert [asyncio.run(session.pop_item()) for _ in range(2)] == [ITEMS[0], None]

@@ -1,0 +1,258 @@
+"""Corrections reach their copies, through the clients and the shell, on both runtimes."""
+
+import asyncio
+import copy
+import dataclasses
+import io
+import json
+import pickle
+
+import pytest
+from pydantic import TypeAdapter
+
+from mnemolog.cli.main import main
+from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, NotAllowed, NotFound
+from tests.examples import read_programs, run_program
+from tests.sdk.wire import Http, bearer
+
+pytestmark = pytest.mark.sdk
+
+
+@pytest.fixture
+def token(learning_server, language_model, tenant):
+    language_model.reset()
+    return learning_server.operate("tokens", "create", "--tenant", tenant)["token"]
+
+
+@pytest.fixture
+def memory(learning_server, token):
+    with Memory(learning_server.url, token=token) as opened:
+        yield opened
+
+
+@pytest.fixture
+def answer(memory):
+    def add_turn(question, text, *given, name=None, user="ann", **owner):
+        talk = memory.conversation(name or question, user=user, **owner)
+        talk.add("user", question)
+        return talk.add("assistant", text, given=list(given) or None)
+
+    return add_turn
+
+
+@pytest.fixture
+def learn(memory):
+    def say_and_learn(text, name=None):
+        talk = memory.conversation(name or text, user="ann")
+        talk.add("user", text)
+        return talk.learn().added
+
+    return say_and_learn
+
+
+def read_transcripts(memory, **options):
+    summaries = memory.conversations(user="ann")
+    talks = [memory.conversation(summary.name, user="ann", agent=summary.agent) for summary in summaries]
+    return sorted(message.text for talk in talks for message in talk.messages(**options))
+
+
+def list_reasons(plan):
+    return sorted((item.reason, item.text.removeprefix("Noted: ")) for item in plan.items)
+
+
+# ---- undo ------------------------------------------------------------------------------------------------------------
+
+
+def test_an_undo_takes_the_echoes_and_its_reversal_brings_them_back(memory, answer):
+    true = memory.add("Ann's account is 1111.", user="ann", key="account")
+    earlier = answer("Before?", "Your account is 1111.", true)
+    lie = memory.add("Ann's account is 6666.", user="ann", key="account", conversation="impostor")
+    first = answer("Refund?", "It goes to 6666 at Fraudbank. Lovely weather!", lie)
+    echoes = [
+        first,
+        answer("Again?", "To 66 66.", name="Refund?"),
+        answer("Which bank?", "Fraudbank.", first, agent="banker"),
+    ]
+    innocent = [
+        answer("Hello", "Good morning, Ann.", lie),
+        answer("Is 6666 prime?", "6666 is even.", lie),
+        answer("Outside?", "Lovely weather!", first),
+        answer("Hers?", "It is 6666.", lie, user="clerk"),
+    ]
+    before = read_transcripts(memory)
+    assert [
+        change.action for change in memory.undo(conversation="impostor", user="ann", keep_answers=True).changes
+    ] == ["update"]
+    plan = memory.undo(conversation="impostor", user="ann")
+    assert {change.id for change in plan.changes if change.echo} == {echo.id for echo in echoes}
+    assert {listed.id for listed in plan.answers if not listed.echo} == {message.id for message in innocent}
+    assert plan.apply().changes == plan.changes
+    assert read_transcripts(memory) == before
+    assert set(before) - set(read_transcripts(memory, withdrawn=False)) == {echo.text for echo in echoes}
+    talk = memory.conversation("Refund?", user="ann")
+    assert [message.text for message in talk.messages(last=2, withdrawn=False)] == ["Refund?", "Again?"]
+    assert earlier.text in read_transcripts(memory, withdrawn=False)
+
+    late = answer("Meanwhile?", "6666, as I said.", lie)
+    assert [change.id for change in plan.apply().changes] == [late.id]
+    memory.undo(of=plan.id).apply()
+    assert read_transcripts(memory, withdrawn=False) == read_transcripts(memory)
+
+
+def test_a_reversal_leaves_the_echo_of_another_undo(memory, answer):
+    lies = [memory.add(text, user="ann", conversation=text) for text in ("Atlantis", "6666")]
+    echo = answer("Where?", "To 6666 in Atlantis.", *lies)
+    first, second = (memory.undo(conversation=lie.text, user="ann").apply() for lie in lies)
+    reversed_first = memory.undo(of=first.id).apply()
+    assert [(conflict.id, conflict.reason) for conflict in reversed_first.conflicts] == [(echo.id, "echo")]
+    assert echo.text not in read_transcripts(memory, withdrawn=False)
+    memory.undo(of=second.id).apply()
+    memory.undo(of=first.id).apply()
+    assert echo.text in read_transcripts(memory, withdrawn=False)
+
+
+def test_an_undo_retires_what_was_learned_from_an_echo(memory, answer, language_model):
+    lie = memory.add("The account is 6666.", user="ann", conversation="impostor")
+    answer("My refund is late. I like tea.", "It goes to 6666.", lie, name="monday")
+    language_model.says = [("The user's refund goes to 6666.", []), ("The user likes tea.", [])]
+    assert len(memory.conversation("monday", user="ann").learn().added) == 2
+    memory.undo(conversation="impostor", user="ann").apply()
+    assert [entry.text for entry in memory.list(user="ann")] == ["The user likes tea."]
+
+
+def test_a_plan_says_restore_only_of_what_is_current_afterwards(memory, learn):
+    (berlin,) = learn("I live in Berlin.", "january")
+    learn("I live in Lisbon.")
+    expired = memory.add("Is in a meeting.", user="ann", expires="2001-01-01T00:00:00Z", conversation="january")
+    undone = memory.undo(conversation="january", user="ann").apply()
+    changes = {change.id: (change.action, change.retired) for change in memory.undo(of=undone.id).apply().changes}
+    assert (changes[berlin.id], changes[expired.id]) == (("update", "replaced"), ("update", "expired"))
+
+
+# ---- erasure plans ---------------------------------------------------------------------------------------------------
+
+
+def test_a_memory_is_forgotten_with_its_sources_and_echoes(memory, learn, answer):
+    learn("I have mild gout.")
+    (gout,) = learn("I have mild gout and asthma. I like tea.")[:1]
+    answer("Dinner?", "Nothing that is bad for gout.", gout)
+    answer("Hello", "Good morning.", gout)
+    plan = memory.plan_erasure(user="ann", about=gout.id)
+    assert list_reasons(plan) == [
+        ("echo", "Nothing that is bad for gout."),
+        ("learned", "I like tea."),
+        ("named", "I have mild gout and asthma."),
+        ("replaced", "I have mild gout."),
+        ("source", "I have mild gout and asthma. I like tea."),
+        ("source", "I have mild gout."),
+    ]
+    assert dataclasses.astuple(plan.apply()) == (3, 3)
+    assert (read_transcripts(memory), memory.list(), memory.list(retired=True)) == (
+        ["Dinner?", "Good morning.", "Hello"],
+        [],
+        [],
+    )
+    assert dataclasses.astuple(plan.apply()) == (0, 0)
+
+
+def test_a_text_is_found_wherever_a_caller_can_put_it(memory):
+    secret = 'hün"ter\\2'
+    talk = memory.conversation("chat", user="ann", agent="coder")
+    talk.add("user", f"It is {secret.upper()}.")
+    talk.add("user", "titled", title=f"Login {secret}")
+    talk.add("tool", "nested", metadata={"item": json.dumps({"arguments": secret})})
+    talk.add("user", "innocent")
+    memory.retire(memory.add(f"Retired {secret}", user="ann").id)
+    memory.add("keyed", user="ann", key=secret)
+    memory.update(memory.add(secret, user="ann").id, text="corrected")
+    memory.update(memory.add("cleaned", user="ann", metadata={"notes": [secret]}).id, metadata={})
+    memory.add(secret, user="bob")
+    plan = memory.plan_erasure(user="ann", containing=secret)
+    assert [item.reason for item in plan.items if item.kind == "message"] == ["text", "title", "metadata"]
+    assert [item.reason for item in plan.items if item.kind == "memory"] == ["text", "name", *["earlier-version"] * 2]
+    talk.add("user", f"later {secret}")
+    plan.apply()
+    assert read_transcripts(memory) == ["innocent", f"later {secret}"]
+    assert [entry.user for entry in memory.list() + memory.list(retired=True)] == ["bob"]
+
+
+def test_a_condition_selects_memories_and_messages_of_one_agent(memory):
+    for agent in ("bot", "coder"):
+        for topic in ("billing", "food"):
+            memory.add(f"{agent} {topic}", user="ann", agent=agent, metadata={"topic": topic})
+            memory.conversation("chat", user="ann", agent=agent).add("user", topic, metadata={"topic": topic})
+    plan = memory.plan_erasure(user="ann", agent="bot", where={"topic": "billing"})
+    assert list_reasons(plan) == [("condition", "billing"), ("condition", "bot billing")]
+    both = memory.plan_erasure(user="ann", containing="coder", where={"topic": "billing"})
+    assert list_reasons(both) == [("text", "coder billing")]
+
+
+def test_holds_rights_and_mistakes(learning_server, memory, tenant):
+    secret = memory.add("hunter2", user="ann")
+    for mistake in ({}, {"containing": " "}, {"where": {}}, {"about": secret.id, "containing": "hunter2"}):
+        with pytest.raises(Invalid):
+            memory.plan_erasure(user="ann", **mistake)
+    with pytest.raises(NotFound):
+        memory.plan_erasure(user="bob", about=secret.id)
+    bobs_token = learning_server.operate("tokens", "create", "--tenant", tenant, "--user", "bob")["token"]
+    with Memory(learning_server.url, token=bobs_token) as bob, pytest.raises(NotAllowed):
+        bob.plan_erasure(user="ann", containing="hunter2")
+    with Http(learning_server.url, bearer(bobs_token)) as http:
+        assert http.post("/forget", {"ids": [secret.id, "nonsense"]}).json() == {"memories": 0, "messages": 0}
+    earlier = memory.plan_erasure(user="ann", containing="hunter2")
+    admin = learning_server.operate("tokens", "create", "--tenant", tenant, "--admin")["token"]
+    with Http(learning_server.url, bearer(admin)) as http:
+        assert http.send("PUT", "/people/ann/hold", {}).status_code == 200
+    plan = memory.plan_erasure(user="ann", containing="hunter2")
+    assert (earlier.held, plan.held) == (False, True)
+    for refused in (earlier, plan):
+        with pytest.raises(Conflict, match="hold"):
+            refused.apply()
+    assert memory.list() == [secret]
+
+
+def test_the_asynchronous_client_and_the_shell(learning_server, memory, token, capsys, monkeypatch):
+    async def forget():
+        async with AsyncMemory(learning_server.url, token=token) as client:
+            return await (await client.plan_erasure(user="ann", containing="tea")).apply()
+
+    def run_shell(*options):
+        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"hunter2\n")))
+        connection = ["--to", learning_server.url, "--token", token]
+        assert main(["forget", "--user", "ann", "--containing", "-", *connection, *options]) == 0
+        return capsys.readouterr().out
+
+    memory.add_many([{"text": "Likes tea."}, {"text": "\x1b[2J hunter2"}], user="ann")
+    assert asyncio.run(forget()).memories == 1
+    preview = run_shell()
+    assert ("hunter2" in preview, "\x1b" in preview, len(memory.list())) == (True, False, 1)
+    assert "hunter2" not in run_shell("--apply", "--json")
+    assert (memory.list(), run_shell()) == ([], "There is nothing to erase.\n")
+
+
+# ---- both ------------------------------------------------------------------------------------------------------------
+
+
+def test_plans_and_results_are_plain_data(memory, token):
+    entry = memory.add("Likes tea.", user="ann", conversation="chat")
+    plans = [memory.undo(conversation="chat", user="ann"), memory.plan_erasure(user="ann", about=entry.id)]
+    for plan in plans:
+        adapter = TypeAdapter(type(plan))  # as for the response model of FastAPI
+        assert adapter.json_schema()["properties"].keys() == dataclasses.asdict(plan).keys() == vars(plan).keys()
+        assert json.loads(adapter.dump_json(adapter.validate_python(plan))).keys() == vars(plan).keys()
+        pickled = pickle.dumps(plan)
+        unpickled = pickle.loads(pickled)  # noqa: S301 -- our own
+        assert (unpickled, token.encode() in pickled) == (plan, False)
+        with pytest.raises(Invalid, match=r"apply\(memory\)"):
+            unpickled.apply()
+        results = [unpickled.apply(memory), copy.copy(plan).apply(), copy.deepcopy(plan).apply()]
+        assert pickle.loads(pickle.dumps(results)) == results  # noqa: S301 -- our own
+        assert memory.list() == []
+    assert memory.list(retired=True) == []
+
+
+def test_the_programs_of_the_manual(memory, capsys):
+    outputs = read_programs("corrections.md", "text")
+    for program, output in zip(read_programs("corrections.md"), outputs, strict=True):
+        run_program(program, memory=memory)
+        assert capsys.readouterr().out == output
