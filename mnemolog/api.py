@@ -133,6 +133,13 @@ ROUTES: Mapping[str, Route] = {
         errors=(409,),
         example={"user": "ann"},
     ),
+    "learning.estimate": Route(
+        "POST",
+        "/conversations/{name}/learn/estimate",
+        "conversations_estimate_learning",
+        "Count the unread messages of a conversation, and estimate what learning them costs",
+        example={"user": "ann"},
+    ),
     "learning.origin": Route(
         "GET",
         "/memories/{id}/origin",

@@ -17,6 +17,7 @@ from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
 _PAGE = 1_000
+_EARLIER = 20
 
 
 class WaitingConversation(NamedTuple):
@@ -88,6 +89,16 @@ class Provenance:
         )
         rows = await self._drop_hidden(tenant, [partition], [row for _, _, row in page])
         return cast("MessageRow", rows[0]) if rows else None
+
+    async def find_earlier(self, tenant: str, message: MessageRow) -> Sequence[MessageRow]:
+        """Return the last few messages before one, oldest first."""
+        owner = message["agent"], message["invoker"]
+        partition = partition_of(slot_of(tenant, *owner), self.partitions)
+        index = keys.by_name("messages", tenant, "group", message["group"], *owner)
+        place = message["created"], keys.message(tenant, message["id"])
+        page = await self._store.page(partition, index, limit=_EARLIER, newest_first=True, after=place)
+        rows = await self._drop_hidden(tenant, [partition], [row for _, _, row in reversed(page)])
+        return cast("Sequence[MessageRow]", rows)
 
     async def read_memories(self, tenant: str, ids: Iterable[str]) -> Sequence[MemoryRow]:
         """Return the memories among these ids."""

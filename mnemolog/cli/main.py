@@ -32,6 +32,7 @@ _COMMANDS = {
     "list": "list memories",
     "context": "print what fits a question, as text for a prompt",
     "import": "import chats and memories from ChatGPT, Claude, Mem0, CSV, Markdown and others",
+    "learn": "have a language model turn unread conversations into memories",
     "mcp": "give an agent its memory as tools, over standard input and output",
     "console": "print a link that opens the console in a browser, once",
     "serve": "run the server: everything in one process, or a gateway of the distributed runtime",

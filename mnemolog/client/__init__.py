@@ -38,6 +38,7 @@ from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound, TooL
 from mnemolog.client.learning import (
     Dropped,
     Learned,
+    LearningEstimate,
     Origin,
 )
 from mnemolog.client.models import (
@@ -80,6 +81,7 @@ __all__ = [
     "Hits",
     "Invalid",
     "Learned",
+    "LearningEstimate",
     "Memory",
     "Message",
     "MessageHit",

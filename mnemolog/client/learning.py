@@ -34,7 +34,8 @@ class Dropped(NamedTuple):
 class Learned:
     """What was learned from a conversation, and how many `tokens` that has cost.
 
-    `cut` has the ids of messages of which only the beginning was read, `failed` of those without a valid answer.
+    `messages` is how many were read. `failed` has the ids of those that `learn(failed=True)` tries again. `cut` lists
+    messages of which only the beginning was read, which only servers before 0.2.0 do.
     """
 
     added: list[Entry] = field(default_factory=list)
@@ -43,6 +44,19 @@ class Learned:
     cut: list[str] = field(default_factory=list)
     failed: list[str] = field(default_factory=list)
     tokens: int = 0
+    messages: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class LearningEstimate:
+    """How many `messages` are unread, and about how many `tokens` they will cost.
+
+    `tokens_left` is what the tenant may still spend today; None if there is no limit.
+    """
+
+    messages: int
+    tokens: int
+    tokens_left: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,9 +80,19 @@ def learn(name: Name, whose: Whose, total: Learned, **arguments: Any) -> ClientR
         total.cut += body["cut"]
         total.failed += body["failed"]
         total.tokens += body["tokens"]
+        total.messages += body.get("messages", 0)
         return str(body["next"]) if body["next"] else None
 
     return replace(make_request("learning.learn", read, name=name, **whose, **arguments), timeout=_TIMEOUT)
+
+
+def estimate(name: Name, whose: Whose, **arguments: Any) -> ClientRequest[LearningEstimate]:
+    """Estimate what learning a conversation costs."""
+
+    def read(body: Json) -> LearningEstimate:
+        return LearningEstimate(body["messages"], body["tokens"], body["tokens_left"])
+
+    return make_request("learning.estimate", read, name=name, **whose, **arguments)
 
 
 def get_origin(identifier: Name) -> ClientRequest[Origin]:

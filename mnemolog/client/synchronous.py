@@ -15,7 +15,7 @@ from typing import Any, Literal, Self, TypeVar
 from mnemolog.client import corrections, learning, recall, requests
 from mnemolog.client.corrections import Applier, ErasurePlan, UndoPlan
 from mnemolog.client.errors import TooLarge
-from mnemolog.client.learning import Learned, Origin
+from mnemolog.client.learning import Learned, LearningEstimate, Origin
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.recall import Context, MessageHits, Sources
 from mnemolog.client.requests import ClientRequest, Name
@@ -438,15 +438,21 @@ class Conversation:
                 return (self.messages(withdrawn=withdrawn))[-last:]
         return self._read_all_pages(partial(requests.messages_after, self.name, self._whose, **among))
 
-    def learn(self, *, failed: bool = False) -> Learned:
+    def learn(self, *, failed: bool = False, instructions: str | None = None) -> Learned:
         """Have the language model turn the unread messages into memories; with `failed`, also those it has failed on.
 
-        Raises Invalid if no model is set. After Unavailable, call it again: it goes on where it was.
+        `instructions` tell the model what else to note, or to leave out. Raises Invalid if no model is set. After
+        Unavailable, call it again: it goes on where it was.
         """
         total, after = Learned(), None
-        while after := self._send(learning.learn(self.name, self._whose, total, failed=failed, after=after)):
+        request = partial(learning.learn, self.name, self._whose, total, failed=failed, instructions=instructions)
+        while after := self._send(request(after=after)):
             pass
         return total
+
+    def estimate_learning(self, *, failed: bool = False, instructions: str | None = None) -> LearningEstimate:
+        """Count the messages that `learn` would read, and estimate their tokens. No model is asked."""
+        return self._send(learning.estimate(self.name, self._whose, failed=failed, instructions=instructions))
 
     def delete(self) -> None:
         """Erase the conversation and what was learned from it. Raises NotFound if there is none."""

@@ -1,13 +1,21 @@
-"""Find the person's lines that support a sentence: those with which it shares the most terms.
+"""Find the person's lines that support a sentence.
 
-Common words and the names of speakers do not count. So a fact that the person only confirmed with "yes" has no support.
+Words come first: the lines with which the sentence shares the most terms, apart from common words and the names of
+speakers. A paraphrase, a translation or a mere "yes" shares none. Then the line that the model names is cited, or else
+the line that is nearest in meaning.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from functools import reduce
+from operator import or_
 from string import punctuation
 from unicodedata import east_asian_width
+
+import numpy as np
 
 from mnemolog.extraction.pieces import Line
 from mnemolog.projections.words.stop_words import is_stop_word
@@ -15,24 +23,66 @@ from mnemolog.projections.words.terms import TEXT_BITS, normalize_text, terms
 
 _CITATIONS = 5
 _LONGEST_WORD = 16
+_SENTENCE_END = re.compile(r"(?<=[.!?])\s+|(?<=[\u3002\uff01\uff1f\n])")
+_SUBJECT = re.compile(r"^the user('s)? ", re.IGNORECASE)
+_STATEMENTS = 200
+_UNRELATED = ("What time is it?", "Hello, how are you?", "Thank you, that is all.", "The parcel arrives on Monday.")
+_PARAPHRASE, _COPY = 0.3, 0.7
+"""Similarities on a scale from 0, for the unrelated texts, to 1. Plain cosines differ too much between models."""
+
+Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
+"""Returns a normalised vector for each text, or None if there is no model now."""
 
 
 class Citer:
-    """Cites the lines of one piece."""
+    """Cites the lines of one piece. A citation of `earlier` lines means that the sentence is not from the piece."""
 
     def __init__(self, lines: Sequence[Line]) -> None:
-        self._own = [(line.number, _find_terms(line.text)) for line in lines if line.by == "user"]
+        self._lines = lines
+        self._own = [(line, _find_terms(line.text)) for line in lines if line.by == "user"]
         names = (word for line in lines for word in normalize_text(line.name or "").split())
         self._speakers = {"user", "assistant", *names}
 
-    def cite(self, sentence: str) -> list[int]:
-        """Return the numbers of the supporting lines, in order; none if no word of the sentence was said."""
+    def cite(self, sentence: str, named: Sequence[int] = ()) -> list[Line]:
+        """Return the lines that support a sentence by its words, or else those that the model has `named`.
+
+        If the earlier lines have all of the sentence that the others have, and more, then it comes from them.
+        """
         words = {word: _find_terms(word, asked=True) for word in sentence.split() if self._is_telling(word)}
-        scores = [
-            (number, sum(_count_shared(word, own, said) for word, own in words.items())) for number, said in self._own
+        shared = [
+            (line, +Counter({word: _count_shared(word, own, line_terms) for word, own in words.items()}))
+            for line, line_terms in self._own
         ]
-        best = max((score for _, score in scores), default=0)
-        return sorted({number for number, score in scores if score == best > 0})[-_CITATIONS:]
+        said_now = reduce(or_, (counts for line, counts in shared if not line.earlier), Counter[str]())
+        said_earlier = reduce(or_, (counts for line, counts in shared if line.earlier), Counter[str]())
+        if said_now and not said_now < said_earlier:
+            scores = [(line, counts.total()) for line, counts in shared if not line.earlier]
+            best = max(score for _, score in scores)
+            return [line for line, score in scores if score == best][-_CITATIONS:]
+        chosen = [line for line, _ in self._own if line.number in named]
+        earlier = [line for line, counts in shared if line.earlier and counts]
+        return [line for line in chosen if not line.earlier][-_CITATIONS:] or earlier or chosen
+
+    async def cite_by_meaning(self, sentences: Sequence[str], embed: Embed) -> dict[str, Line]:
+        """Return the person's nearest line for each sentence that has a near one, and does not copy the assistant."""
+        lines = sorted(self._lines, key=lambda line: line.by != "user")
+        statements = [(line, text) for line in lines for text in _SENTENCE_END.split(line.text) if text.strip()]
+        statements = statements[:_STATEMENTS]
+        claims = [_SUBJECT.sub("", sentence) for sentence in sentences]
+        vectors = await embed([*claims, *_UNRELATED, *(text for _, text in statements)])
+        if vectors is None or not statements:
+            return {}
+        matrix = np.asarray(vectors)
+        cosines = matrix[: len(claims)] @ matrix[len(claims) :].T
+        floor = cosines[:, : len(_UNRELATED)].mean(axis=1, keepdims=True)
+        similarities = (cosines[:, len(_UNRELATED) :] - floor) / np.maximum(1 - floor, np.finfo(np.float32).eps)
+        by_user = np.array([line.by == "user" for line, _ in statements])
+        cited = {}
+        for sentence, row in zip(sentences, similarities, strict=True):
+            own = np.where(by_user, row, -1)
+            if own.max() >= _PARAPHRASE and row.max() <= max(own.max(), _COPY):
+                cited[sentence] = statements[int(own.argmax())][0]
+        return cited
 
     def _is_telling(self, word: str) -> bool:
         bare = normalize_text(word).replace("\u2019", "'").strip(punctuation).removesuffix("'s")
@@ -43,8 +93,8 @@ def _find_terms(text: str, *, asked: bool = False) -> set[int]:
     return set((terms([text], asked=asked) >> TEXT_BITS).tolist())
 
 
-def _count_shared(word: str, own: set[int], said: set[int]) -> int:
-    """Count a word's terms that were said, unless they are so few that only an ending is the same."""
-    shared = len(own & said)
+def _count_shared(word: str, word_terms: set[int], line_terms: set[int]) -> int:
+    """Count a word's terms that are in a line, unless they are so few that only an ending is the same."""
+    shared = len(word_terms & line_terms)
     unspaced = len(word) > _LONGEST_WORD or east_asian_width(word[0]) == "W"  # then it is many words
-    return shared if unspaced or shared >= max(min(2, len(own)), len(own) / 3) else 0
+    return shared if unspaced or shared >= max(min(2, len(word_terms)), len(word_terms) / 3) else 0

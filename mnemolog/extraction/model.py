@@ -75,11 +75,12 @@ class Reader:
     model: str
     piece: int
 
-    async def ask(self, prompt: Prompt, parse: Callable[[Any], T], meter: Meter) -> T:
+    async def ask(self, prompt: Prompt, parse: Callable[[Any], T], meter: Meter, *, vary: bool = False) -> T:
         """Return what `parse` makes of the first answer for which it raises no ValueError."""
         for attempt in range(ATTEMPTS):
             try:
-                return _find_json(await self.endpoint.complete(self.model, prompt, meter, vary=attempt > 0), parse)
+                answer = await self.endpoint.complete(self.model, prompt, meter, vary=vary or attempt > 0)
+                return _find_json(answer, parse)
             except (WindowExceeded, TextRefused):
                 raise
             except InvalidAnswer as error:

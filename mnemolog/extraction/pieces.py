@@ -8,29 +8,47 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple, TypeVar
 
+from mnemolog.domain.values.schema import nonempty
+from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.extraction.model import format_json
 
-_NAME = 40
+_NAME_LENGTH = 40
+_WEEKDAYS = ("Thursday", "Friday", "Saturday", "Sunday", "Monday", "Tuesday", "Wednesday")
+"""From 1 January 1970 on, and whatever the locale is."""
 T = TypeVar("T")
 
 
 class Line(NamedTuple):
-    """A message or event, or a part of one. `by` is "user" for the person, and `name` the speaker's own."""
+    """A message or event, or a part of one. `by` is "user" for the person, and `name` the speaker's own.
+
+    An `earlier` line was read before, and only explains the others.
+    """
 
     number: int
     by: str
     text: str
     name: str | None = None
+    date: str | None = None
+    earlier: bool = False
 
     def format(self) -> str:
         """Return the line as the model sees it."""
-        name = {"name": self.name[:_NAME]} if self.name else {}
-        return format_json({"event": self.number, "by": self.by, **name, "text": self.text})
+        optional = nonempty(name=(self.name or "")[:_NAME_LENGTH], date=self.date, earlier=self.earlier)
+        return format_json({"event": self.number, "by": self.by, **optional, "text": self.text})
+
+    def keep_end(self, size: int) -> Line:
+        """Return the line with only so much of its end as has this many bytes."""
+        return self._replace(text=self.text.encode()[-size:].decode(errors="ignore"))
 
     def measure(self) -> int:
         """Return the size. A digit counts three times, because many tokenizers make a token of each."""
         text = self.format()
         return len(text.encode()) + 2 * sum(map(str.isdigit, text)) + 1
+
+
+def format_date(time: int) -> str:
+    """Return the day (UTC) of a time in µs, with its weekday, so that a model can tell when "next Tuesday" is."""
+    return f"{to_text(time).partition('T')[0]} {_WEEKDAYS[time // DAY % len(_WEEKDAYS)]}"
 
 
 def split_line(line: Line, size: int) -> Iterator[Line]:

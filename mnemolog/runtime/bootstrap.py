@@ -49,7 +49,7 @@ def build_services(backend: Backend) -> Services:
     if backend.settings.extract_url:
         from mnemolog.runtime.extraction.loop import build_learner
 
-        learner = build_learner(backend.settings, backend.propose, store, partitions, backend.search)
+        learner = build_learner(backend.settings, backend.propose, store, partitions, backend.search, backend.embedder)
     due = StoreDue(store, partitions)
     ports = Ports(
         bus=bus,

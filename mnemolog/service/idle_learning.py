@@ -18,6 +18,7 @@ from mnemolog.projections.provenance import Provenance, WaitingConversation
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.learner import Learner
+from mnemolog.service.learning_piece import is_unread
 from mnemolog.service.paging import parse_cursor
 
 ACTOR = "operator/learning"
@@ -84,4 +85,4 @@ class IdleLearning:
 
 
 def _is_waiting(row: MessageRow) -> bool:
-    return "learn" in row and ("piece" not in row or row.get("unread", False))
+    return "learn" in row and is_unread(row)

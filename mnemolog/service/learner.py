@@ -1,191 +1,292 @@
-"""Learn one piece of a conversation: read it, drop what is known, find what it outdates, and send one command.
+"""Learn one piece of a conversation: read it, hold it against what is stored, and send one command.
 
-Before that command nothing is stored, and afterwards everything is. A request and the worker both come here.
+Before that command nothing is stored, and afterwards everything is. A request and the workers all come here. Sessions
+share the reading, the budget and the check for known sentences; they only store in another way.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 from weakref import WeakValueDictionary
 
-from mnemolog.domain.aggregates.learning import PIECE_LIMIT, Learn, Piece, Sentence
-from mnemolog.domain.aggregates.message import SPOKEN_ROLES, Conversation, Given
-from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd, Queries, get_version, is_edited
-from mnemolog.domain.ports.search import Mode, RankedMemory, Search, SearchQuestion
-from mnemolog.domain.ports.storage import Scope
-from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.outcomes import Accepted, Landed, Rejected
+from mnemolog.domain.aggregates.learning import SENTENCE_LIMIT, Learn, Piece, Sentence
+from mnemolog.domain.aggregates.message import Conversation
+from mnemolog.domain.ports.queries import MessageRow, PageEnd, Queries
+from mnemolog.domain.ports.search import Mode, Search
+from mnemolog.domain.ports.storage import Embedder, Scope
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.outcomes import Landed, Reason, Rejected
 from mnemolog.domain.values.schema import dump_given, nonempty
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import to_text
-from mnemolog.extraction.comparing import CANDIDATES, choose_outdated
 from mnemolog.extraction.model import ATTEMPTS, INTERRUPTIONS, InvalidAnswer, Meter, ModelUnavailable, Reader
-from mnemolog.extraction.pieces import Line, split_line
-from mnemolog.extraction.reading import normalize, read_piece
+from mnemolog.extraction.pieces import Line
+from mnemolog.extraction.reading import ExtractedSentence, PieceReader, Reading, normalize
+from mnemolog.projections.provenance import Provenance
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context
-from mnemolog.service.errors import Failure, ServiceError, rejection_error
+from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.learning_models import Dropped, Learned
+from mnemolog.service.learning_piece import (
+    MessagePiece,
+    Wanted,
+    choose_context,
+    get_time_said,
+    is_unread,
+    list_pieces_to_read,
+)
 from mnemolog.service.memory_models import Entry
 from mnemolog.service.paging import format_cursor
+from mnemolog.service.stored_memories import Link, StoredMemories
 from mnemolog.service.token_budget import TokenBudget
 
 _log = logging.getLogger(__name__)
-_SIMILAR = 0.5
-_HITS = 30
-_REST = 60
-"""Seconds before a model is asked again: so long that clients do not repeat a request, and pay, by themselves."""
-_TROUBLED_PIECES = 10_000
-
-Wanted = Callable[[MessageRow], bool]
+_REST_SECONDS = 60
+"""Before a model is asked again: so long that clients do not repeat a request, and pay, by themselves."""
+_UNFINISHED_PIECES = 1_000
+_BREAKS_OF_LAST_TRY = 16
+"""Enough to find one line among a hundred by halving."""
 
 
 @dataclass(slots=True)
-class _Work:
-    """A piece on its way. `rows` and `lines` correspond; a line's number is its position."""
+class Progress:
+    """What earlier tries of a piece or session have paid for, and how many have broken off in a row."""
 
-    rows: list[MessageRow] = field(default_factory=list)
-    lines: list[Line] = field(default_factory=list)
-    more: bool = False
-    sentences: list[Sentence] = field(default_factory=list)
-    dropped: list[Dropped] = field(default_factory=list)
-    failed: bool = False
+    readings: dict[int, Reading] = field(default_factory=dict)
+    interruptions: int = 0
+
+
+class Task(NamedTuple):
+    """How to read: with further `instructions`, with another `model` than the usual one, or as a retry."""
+
+    instructions: str = ""
+    model: str | None = None
+    retry: bool = False
+
+
+class _Findings(NamedTuple):
+    """What is to be stored of a piece. The model has read nothing of the `failed` messages."""
+
+    sentences: Sequence[Sentence]
+    dropped: Sequence[Dropped]
+    failed: Sequence[MessageRow]
+    partly: bool
+
+
+class _PieceChanged(MnemologError):
+    """Something that the model saw has changed meanwhile."""
 
 
 @dataclass(kw_only=True)
 class Learner:
-    """Belongs to one event loop. Unless it `replaces`, old memories stay beside new ones."""
+    """Belongs to one event loop. Unless it `replaces`, outdated memories stay beside new ones."""
 
     reader: Reader
     budget: TokenBudget
     bus: CommandBus
     queries: Queries
+    provenance: Provenance
     search: Search
+    embedder: Embedder | None = None
     mode: Mode = "both"
     replaces: bool
     _turns: WeakValueDictionary[Scope, asyncio.Lock] = field(default_factory=WeakValueDictionary, init=False)
-    _interruptions: Counter[str] = field(default_factory=Counter, init=False)
+    _unfinished: dict[str, Progress] = field(default_factory=dict, init=False)
 
-    async def learn_piece(self, ctx: Context, talk: Conversation, wanted: Wanted, after: PageEnd | None) -> Learned:
-        """Learn the next unread messages that are `wanted`. Raises ServiceError, Unavailable."""
-        scope, tokens = Scope(ctx.tenant, talk.agent, talk.invoker), 0
-        # In turns, so that nobody pays for a piece twice, and each piece knows the memories of the one before.
-        async with self._turns.setdefault(scope, asyncio.Lock()):
-            for _ in range(ATTEMPTS):
-                work, meter, result = await self._take_piece(ctx.tenant, talk, wanted, after), Meter(), None
-                if not work.rows:
-                    return Learned(tokens=tokens)
-                await self.budget.require_tokens(ctx.tenant)
-                try:
-                    await self._read(scope, work, meter)
-                    result = await self._store(ctx, talk, work, meter)
-                finally:
-                    tokens += meter.tokens
-                    await self.budget.spend(ctx.tenant, meter.tokens)
-                if not isinstance(result, Rejected):
-                    return await self._report(ctx.tenant, work, result.facts if result else (), tokens)
-                refusal = rejection_error(result)  # something has changed meanwhile: take the piece as it is now
-        raise refusal
+    # ---- for conversations and sessions ------------------------------------------------------------------------------
 
-    async def _take_piece(self, tenant: str, talk: Conversation, wanted: Wanted, after: PageEnd | None) -> _Work:
-        work, room, whose = _Work(), self.reader.piece, Filter(talk.agent, talk.invoker, talk.group)
-        while page := await self.queries.messages(tenant, whose, 0, PIECE_LIMIT, after):
-            for row in page:
-                if row["role"] not in SPOKEN_ROLES or row.get("piece") or row.get("withdrawn") or not wanted(row):
-                    continue
-                whole = Line(len(work.rows), row["role"].lower(), row["content"], row.get("name"))
-                line = next(split_line(whole, self.reader.piece))
-                room -= line.measure()
-                if work.rows and (room < 0 or len(work.rows) == PIECE_LIMIT):
-                    return replace(work, more=True)
-                work.rows.append(row)
-                work.lines.append(line)
-            after = PageEnd(page[-1]["created"], page[-1]["id"])
-        return work
+    def measure_room(self, task: Task) -> int:
+        """Return how many bytes of a conversation the model reads at once."""
+        return max(self.reader.piece - len(task.instructions.encode()), self.reader.piece // 2)
 
-    async def _read(self, scope: Scope, work: _Work, meter: Meter) -> None:
-        """Fill in the sentences, or mark the piece as failed. Raises ServiceError if it is to be tried again."""
-        name = work.rows[0]["id"]
-        try:
-            if any(line.by == "user" for line in work.lines):  # else nothing could be cited
-                await self._find_sentences(scope, work, meter)
-        except ModelUnavailable as error:
-            _log.warning("the model has not read the piece %s: %s", name, error)
-            if len(self._interruptions) > _TROUBLED_PIECES:
-                self._interruptions.clear()
-            self._interruptions[name] += error.counts or meter.tokens > 0
-            if self._interruptions[name] < INTERRUPTIONS:
-                detail = f"the language model has not read this piece, and nothing is lost: {error}"
-                raise ServiceError(Failure.AWAY, detail, retry_after=max(_REST, int(error.retry_after))) from None
-            work.failed = True
-        except InvalidAnswer as error:
-            _log.warning("the model has failed on the piece %s: %s", name, error)
-            work.failed = True
-        del self._interruptions[name]
+    async def read(self, tenant: str, lines: Sequence[Line], task: Task, progress: Progress, meter: Meter) -> Reading:
+        """Have the model read some lines, unless that is paid for already.
 
-    async def _find_sentences(self, scope: Scope, work: _Work, meter: Meter) -> None:
-        found: dict[str, tuple[Sentence, Sequence[MemoryRow]]] = {}
-        for text, cites, dropped in await read_piece(self.reader, work.lines, meter):
-            hits = [] if dropped else await self._find_similar(scope, text)
-            if dropped or any(normalize(hit.memory["content"]) == normalize(text) for hit in hits):
-                work.dropped.append(Dropped(text=text, reason=dropped or "known"))
-                continue
-            cited = [work.rows[number] for number in cites]
-            said = max(row.get("said", row["created"]) for row in cited)
-            older = [hit.memory for hit in hits if self.replaces and _may_replace(hit, said)][:CANDIDATES]
-            found[text] = Sentence(content=text, cites=[row["id"] for row in cited], created=to_text(said)), older
-        candidates = {text: [row["content"] for row in older] for text, (_, older) in found.items()}
-        chosen = await choose_outdated(self.reader, candidates, meter)
-        for text, (sentence, rows) in found.items():
-            old = (
-                Given(id=rows[chosen[text]]["id"], version=get_version(rows[chosen[text]])) if text in chosen else None
+        Raises ModelUnavailable if they are to be tried again, and ServiceError if the tenant's tokens are spent.
+        """
+        key = hash((task, *lines))
+        if key not in progress.readings:
+            await self.budget.require_tokens(tenant, meter)
+            piece_reader = PieceReader(
+                reader=replace(self.reader, model=task.model or self.reader.model),
+                meter=meter,
+                custom=task.instructions,
+                embed=self._embed,
+                vary=task.retry,
+                breaks=_BREAKS_OF_LAST_TRY if progress.interruptions >= INTERRUPTIONS - 1 else 0,
             )
-            free = old and all(one.replaces is None or one.replaces.id != old.id for one in work.sentences)
-            work.sentences.append(sentence.model_copy(update={"replaces": old}) if free else sentence)
+            try:
+                progress.readings[key] = await piece_reader.read(lines)
+            except ModelUnavailable as error:
+                progress.interruptions += error.counts  # a fault of the endpoint never gives a text up
+                raise
+            except InvalidAnswer as error:
+                _log.warning("the model has failed on a piece of %s: %s", tenant, error)
+                progress.readings[key] = Reading(failed=[line for line in lines if not line.earlier])
+            progress.interruptions = 0
+        return progress.readings[key]
 
-    async def _find_similar(self, scope: Scope, text: str) -> Sequence[RankedMemory]:
-        """Search; by words alone if the index is late, because the model's answer is paid for."""
-        question = SearchQuestion(text, self.mode, limit=_HITS, strict=True)
+    def open_memories(self, scope: Scope) -> StoredMemories:
+        """Return what is stored about a person, to hold new sentences against it."""
+        return StoredMemories(
+            queries=self.queries, provenance=self.provenance, search=self.search, mode=self.mode, scope=scope
+        )
+
+    async def _embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]] | None:
         try:
-            return (await self.search.find(scope, question)).hits
-        except (Unavailable, TimeoutError):
-            return (await self.search.find(scope, replace(question, mode="words"))).hits
-
-    async def _store(self, ctx: Context, talk: Conversation, work: _Work, meter: Meter) -> Accepted | Rejected | None:
-        """Send the command; None if the piece has only failed once more."""
-        ids = [row["id"] for row in work.rows if not (work.failed and "piece" in row)]
-        if not ids:
+            return await asyncio.to_thread(self.embedder.embed, texts) if self.embedder else None
+        except MnemologError as error:
+            _log.warning("sentences cannot be cited by their meaning now: %s", error)
             return None
-        outcome = nonempty(tokens=meter.tokens, failed=work.failed)
-        command = Learn(
-            target=Piece(**dump_given(talk), messages=ids, model=self.reader.model, **outcome),
-            parts=tuple(work.sentences),
+
+    # ---- for conversations -------------------------------------------------------------------------------------------
+
+    async def learn_piece(
+        self, ctx: Context, talk: Conversation, wanted: Wanted, after: PageEnd | None, instructions: str = ""
+    ) -> Learned:
+        """Learn the next messages that are `wanted`. Raises ServiceError, Unavailable."""
+        scope = Scope(ctx.tenant, talk.agent, talk.invoker)
+        task = Task(instructions)
+        # In turns, so that nobody pays for a piece twice, and each piece knows the memories of the one before.
+        async with self._turns.setdefault(scope, asyncio.Lock()), self.budget.open_meter(ctx.tenant) as meter:
+            for attempt in range(1, ATTEMPTS + 1):
+                room = self.measure_room(task)
+                async with aclosing(list_pieces_to_read(self.queries, ctx.tenant, talk, wanted, room, after)) as pieces:
+                    piece = await anext(pieces, None)
+                if piece is None:
+                    return Learned(tokens=meter.tokens)
+                if attempt < ATTEMPTS:  # the last one goes without, in case the context is what is refused
+                    piece.context = choose_context(await self.provenance.find_earlier(ctx.tenant, piece.rows[0]))
+                try:
+                    return await self._learn(ctx, talk, piece, task, meter)
+                except _PieceChanged:
+                    continue
+        detail = "this conversation or the person's memories keep changing while the model reads; try again"
+        raise ServiceError(Reason.VERSION_MISMATCH, detail)
+
+    async def _learn(self, ctx: Context, talk: Conversation, piece: MessagePiece, task: Task, meter: Meter) -> Learned:
+        first = piece.rows[0]["id"]
+        progress = self._unfinished.pop(first, Progress())
+        scope = Scope(ctx.tenant, talk.agent, talk.invoker)
+        try:
+            task = task._replace(retry=not all(map(is_unread, piece.rows)))
+            findings = await self._find(scope, piece, task, progress, meter)
+        except (ModelUnavailable, ServiceError) as error:
+            self._unfinished[first] = progress
+            if len(self._unfinished) > _UNFINISHED_PIECES:
+                del self._unfinished[next(iter(self._unfinished))]
+            if isinstance(error, ServiceError):
+                raise
+            _log.warning("the model has not read the piece %s: %s", first, error)
+            detail = f"the language model has not read this piece, and nothing is lost: {error}"
+            raise ServiceError(Failure.AWAY, detail, retry_after=max(_REST_SECONDS, int(error.retry_after))) from None
+        facts = await self._store(ctx, talk, piece, findings, meter)
+        return await self._report(ctx.tenant, piece, findings, facts, meter)
+
+    async def _find(self, scope: Scope, piece: MessagePiece, task: Task, progress: Progress, meter: Meter) -> _Findings:
+        parts = piece.list_parts()
+        readings = [await self.read(scope.tenant, lines, task, progress, meter) for lines in parts]
+        await self._require_unchanged(scope.tenant, piece)
+        stored = self.open_memories(scope)
+        kept, dropped = await _drop_known(stored, [sentence for reading in readings for sentence in reading.sentences])
+        links = await self._link(stored, kept, progress, meter)
+        failed_lines = {line for reading in readings for line in reading.failed}
+        read_numbers = {line.number for lines in parts for line in lines if line not in failed_lines}
+        failed_numbers = {line.number for line in failed_lines}
+        return _Findings(
+            sentences=[_make_sentence(piece, sentence, link) for sentence, link in zip(kept, links, strict=True)],
+            dropped=dropped,
+            failed=[piece.get_row(number) for number in sorted(failed_numbers - read_numbers)],
+            partly=bool(failed_numbers & read_numbers) or any(drop.reason == "unsupported" for drop in dropped),
         )
+
+    async def _link(
+        self, stored: StoredMemories, sentences: Sequence[ExtractedSentence], progress: Progress, meter: Meter
+    ) -> list[Link]:
+        """If comparing keeps breaking off, the sentences are stored without it."""
+        reader = self.reader if self.replaces and progress.interruptions < INTERRUPTIONS else None
+        try:
+            return await stored.link(sentences, reader, meter)
+        except ModelUnavailable as error:
+            progress.interruptions += error.counts
+            raise
+
+    async def _require_unchanged(self, tenant: str, piece: MessagePiece) -> None:
+        """Raise _PieceChanged if a message is erased or withdrawn.
+
+        The decision would refuse the command, but by then its sentences would be in the log of commands.
+        """
+        ids = [row["id"] for row in (*piece.context, *piece.rows)]
+        if sum(not row.get("withdrawn") for row in await self.provenance.read_messages(tenant, ids)) < len(ids):
+            raise _PieceChanged
+
+    async def _store(
+        self, ctx: Context, talk: Conversation, piece: MessagePiece, findings: _Findings, meter: Meter
+    ) -> Sequence[Landed]:
+        """Send one command for the messages that were read, and one for those that have failed for the first time."""
+        await self._require_unchanged(ctx.tenant, piece)
+        common = {**dump_given(talk), "model": self.reader.model}
+        commands = []
+        if read := [row["id"] for row in piece.rows if row not in findings.failed]:
+            context = [row["id"] for row in piece.context if findings.sentences]
+            outcome = nonempty(tokens=meter.tokens, context=context, partly=findings.partly)
+            commands.append(Learn(target=Piece(**common, messages=read, **outcome), parts=tuple(findings.sentences)))
+        if failed := [row["id"] for row in findings.failed if is_unread(row)]:
+            commands.append(Learn(target=Piece(**common, messages=failed, failed=True)))
         # No idempotency key: a model says something else each time, and the state refuses a second reading anyway.
-        return (await self.bus.send_many(replace(ctx, idempotency_key=None, request_bytes=None), [command]))[0]
+        results = await self.bus.send_many(replace(ctx, idempotency_key=None, request_bytes=None), commands)
+        if results and isinstance(results[0], Rejected):
+            raise _PieceChanged
+        return [fact for result in results if not isinstance(result, Rejected) for fact in result.facts]
 
-    async def _report(self, tenant: str, work: _Work, facts: Sequence[Landed], tokens: int) -> Learned:
-        changed = [fact for fact in facts if kind_of(fact.stream) == "memory"]
-        rows = [(fact, row) for fact in changed if (row := await self.queries.memory(tenant, fact.subject))]
+    async def _report(
+        self, tenant: str, piece: MessagePiece, findings: _Findings, facts: Sequence[Landed], meter: Meter
+    ) -> Learned:
+        changed = dict.fromkeys(fact.subject for fact in facts if kind_of(fact.stream) == "memory")
+        added = {fact.subject for fact in facts if not fact.version}
+        rows = [row for identifier in changed if (row := await self.queries.memory(tenant, identifier))]
         return Learned(
-            added=tuple(Entry.from_row(row) for fact, row in rows if not fact.version),
-            replaced=tuple(Entry.from_row(row) for fact, row in rows if fact.version),
-            dropped=tuple(work.dropped),
-            cut=tuple(
-                row["id"] for row, line in zip(work.rows, work.lines, strict=True) if line.text != row["content"]
-            ),
-            failed=tuple(row["id"] for row in work.rows if work.failed),
-            tokens=tokens,
-            next=format_cursor(work.rows[-1]) if work.more else None,
+            added=tuple(Entry.from_row(row) for row in rows if row["id"] in added),
+            replaced=tuple(Entry.from_row(row) for row in rows if row["id"] not in added),
+            dropped=tuple(findings.dropped),
+            failed=tuple(row["id"] for row in (piece.rows if findings.partly else findings.failed)),
+            messages=len(piece.rows),
+            tokens=meter.tokens,
+            next=format_cursor(piece.rows[-1]) if piece.more else None,
         )
 
 
-def _may_replace(hit: RankedMemory, said: int) -> bool:
-    """Tell whether a memory is similar, untouched since it was learned, and from messages no later than `said`."""
-    row = hit.memory
-    untouched = "learned" in row and not is_edited(row) and not row.get("kept")
-    return untouched and row.get("known", 0) <= said and (hit.similarity is None or hit.similarity >= _SIMILAR)
+async def _drop_known(
+    stored: StoredMemories, sentences: Sequence[ExtractedSentence]
+) -> tuple[list[ExtractedSentence], list[Dropped]]:
+    """Return the sentences to store, each text once and in the order of their lines, and those that are dropped."""
+    supported = {normalize(sentence.text): sentence for sentence in sentences if not sentence.dropped}
+    dropped = [
+        Dropped(text=text, reason=reason)
+        for text, _, reason in sentences
+        if reason and normalize(text) not in supported
+    ]
+    kept: list[ExtractedSentence] = []
+    for sentence in sorted(supported.values(), key=lambda sentence: sentence.cites[-1]):
+        if len(kept) == SENTENCE_LIMIT:
+            dropped.append(Dropped(text=sentence.text, reason="too many"))
+        elif await stored.find_known(sentence.text):
+            dropped.append(Dropped(text=sentence.text, reason="known"))
+        else:
+            kept.append(sentence)
+    return kept, dropped
+
+
+def _make_sentence(piece: MessagePiece, sentence: ExtractedSentence, link: Link) -> Sentence:
+    cited = [piece.get_row(number) for number in sentence.cites]
+    return Sentence(
+        content=sentence.text,
+        cites=[row["id"] for row in cited],
+        created=to_text(max(map(get_time_said, cited))),
+        **link,
+    )

@@ -7,8 +7,10 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.service.context import Context
 from mnemolog.service.conversation_models import Message
 from mnemolog.service.errors import ServiceError, not_found_error
-from mnemolog.service.learner import Learner
-from mnemolog.service.learning_models import Learned, LearnRequest, Origin
+from mnemolog.service.learner import Learner, Task
+from mnemolog.service.learning_estimate import estimate_tokens
+from mnemolog.service.learning_models import EstimateRequest, Learned, LearningEstimate, LearnRequest, Origin
+from mnemolog.service.learning_piece import is_unread, list_pieces_to_read, may_be_retried
 from mnemolog.service.memory_models import Entry, EntryId
 from mnemolog.service.ownership import normalize_id
 from mnemolog.service.paging import parse_cursor
@@ -32,13 +34,32 @@ class Learning(UseCases):
     @use_case()
     async def learn(self, ctx: Context, request: LearnRequest) -> Learned:
         """Have the language model read the next unread piece of a conversation."""
-        talk = Conversation(agent=request.agent, invoker=ctx.principal.require_user(request.user), group=request.name)
+        talk = _make_target(ctx, request)
+        wanted = may_be_retried if request.failed else is_unread
+        after = parse_cursor(request.after)
+        return await self._require_learner().learn_piece(ctx, talk, wanted, after, request.instructions)
+
+    @use_case()
+    async def estimate(self, ctx: Context, request: EstimateRequest) -> LearningEstimate:
+        """Count the unread messages of a conversation, and estimate their tokens. No model is asked."""
+        talk = _make_target(ctx, request)
+        learner = self._require_learner()
+        wanted = may_be_retried if request.failed else is_unread
+        room = learner.measure_room(Task(request.instructions))
+        messages = tokens = 0
+        async for piece in list_pieces_to_read(self.ports.queries, ctx.tenant, talk, wanted, room, None):
+            messages += len(piece.rows)
+            for lines in piece.list_parts():
+                tokens += estimate_tokens(lines, request.instructions, compares=learner.replaces)
+        self.ports.record_usage(ctx, "count", messages, agent=talk.agent, invoker=talk.invoker)
+        return LearningEstimate(
+            messages=messages, tokens=tokens, tokens_left=await learner.budget.count_left(ctx.tenant)
+        )
+
+    def _require_learner(self) -> Learner:
         if self.learner is None:
             raise ServiceError(Reason.INVALID, _NO_MODEL)
-        after = parse_cursor(request.after)
-        return await self.learner.learn_piece(
-            ctx, talk, lambda row: request.failed or "piece" not in row or row.get("unread", False), after
-        )
+        return self.learner
 
     @use_case()
     async def origin(self, ctx: Context, request: EntryId) -> Origin:
@@ -59,3 +80,7 @@ class Learning(UseCases):
             replaced=[Entry.from_row(old) for old in replaced],
             successor=Entry.from_row(successor) if successor else None,
         )
+
+
+def _make_target(ctx: Context, request: EstimateRequest) -> Conversation:
+    return Conversation(agent=request.agent, invoker=ctx.principal.require_user(request.user), group=request.name)

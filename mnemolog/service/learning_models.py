@@ -10,12 +10,30 @@ from mnemolog.service.memory_models import Entry
 from mnemolog.service.models import ResultModel
 from mnemolog.service.paging import Cursor
 
+INSTRUCTIONS_LENGTH = 4_000
 
-class LearnRequest(ConversationName):
-    """A conversation whose next unread piece is to be learned."""
+
+class EstimateRequest(ConversationName):
+    """A conversation whose unread messages are to be learned."""
 
     failed: bool = Field(default=False, description="also try the messages for which the model has failed before")
+    instructions: str = Field(
+        default="", max_length=INSTRUCTIONS_LENGTH, description="what else the model is to note, or to leave out"
+    )
+
+
+class LearnRequest(EstimateRequest):
+    """A conversation whose next unread piece is to be learned."""
+
     after: Cursor = None
+
+
+class LearningEstimate(ResultModel):
+    """How many `messages` are unread, about how many `tokens` they will cost, and how many are left today."""
+
+    messages: int
+    tokens: int
+    tokens_left: int | None
 
 
 class Dropped(ResultModel):
@@ -28,7 +46,8 @@ class Dropped(ResultModel):
 class Learned(ResultModel):
     """The result of one piece. As long as `next` is set, repeat the request with it as `after`.
 
-    `cut` has the ids of messages of which only the beginning was read, `failed` of those without a valid answer.
+    `messages` is how many the piece has. `failed` has the ids of those that a request with `failed` tries again: there
+    was no valid answer, or a sentence was dropped as unsupported. `cut` is empty, because messages are read whole.
     """
 
     added: tuple[Entry, ...] = ()
@@ -36,6 +55,7 @@ class Learned(ResultModel):
     dropped: tuple[Dropped, ...] = ()
     cut: tuple[str, ...] = ()
     failed: tuple[str, ...] = ()
+    messages: int = 0
     tokens: int = 0
     next: str | None = None
 

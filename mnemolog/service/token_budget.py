@@ -6,14 +6,17 @@ outlasts restarts and erasures.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 
 from mnemolog.domain.aggregates.budget import Cost, SpendTokens
 from mnemolog.domain.aggregates.policy import Tenant
 from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.values.times import DAY, SECOND
+from mnemolog.extraction.model import Meter
 from mnemolog.projections.provenance import Provenance
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context, Principal
@@ -41,16 +44,28 @@ class TokenBudget:
         spent = await self._provenance.read_spent_tokens(tenant, self._clock() // DAY)
         return max(0, self._limit - spent - self._unlogged[tenant])
 
-    async def require_tokens(self, tenant: str) -> None:
-        """Raise ServiceError if today's tokens are spent."""
-        await self.spend(tenant, 0)
-        if await self.count_left(tenant) == 0:
+    async def require_tokens(self, tenant: str, meter: Meter) -> None:
+        """Raise ServiceError if today's tokens are spent, together with those of an open meter."""
+        left = await self.count_left(tenant)
+        if left is not None and left <= meter.tokens:
             detail = f"learning has spent today's {self._limit:,} tokens (MNEMOLOG_LEARN_TOKENS); go on after 00:00 UTC"
             raise ServiceError(Failure.TOO_MANY, detail, retry_after=(DAY - self._clock() % DAY) // SECOND + 1)
 
-    async def spend(self, tenant: str, tokens: int) -> None:
-        """Count tokens. If the log does not take them now, they are sent with the next ones."""
-        tokens += self._unlogged.pop(tenant, 0)
+    @asynccontextmanager
+    async def open_meter(self, tenant: str) -> AsyncIterator[Meter]:
+        """Yield a meter whose tokens are counted in the end, also after an error."""
+        meter = Meter()
+        try:
+            yield meter
+        finally:
+            self._unlogged[tenant] += meter.tokens
+            task = asyncio.current_task()
+            if not (task and task.cancelling()):  # the log may have stopped already
+                await self._write(tenant)
+
+    async def _write(self, tenant: str) -> None:
+        """If the log does not take the tokens now, they are sent with the next ones."""
+        tokens = self._unlogged.pop(tenant, 0)
         if not tokens or not self._limit:
             return
         command = SpendTokens(target=Tenant(), parts=(Cost(tokens=tokens),))

@@ -68,7 +68,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "mnemolog.producers": ("mnemolog.domain", "mnemolog.http_client", "mnemolog.producers"),
     "mnemolog.files": (),
     "mnemolog.projections": ("mnemolog.domain", "mnemolog.files", "mnemolog.http_client", "mnemolog.projections"),
-    "mnemolog.workers": ("mnemolog.domain", "mnemolog.extraction", "mnemolog.workers"),
+    "mnemolog.workers": ("mnemolog.domain", "mnemolog.workers"),
 }
 
 PURE_THIRD_PARTY = {"pydantic", "pydantic_core"}

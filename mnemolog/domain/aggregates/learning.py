@@ -6,7 +6,6 @@ changed meanwhile. A piece is named after its first message.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from typing import Annotated, ClassVar, Self
 
 from pydantic import Field, model_validator
@@ -39,10 +38,18 @@ class Piece(message.Conversation):
     partly: bool = False
 
 
+class EarlierSentence(Part):
+    """The position of an earlier part of the same command, and whether a sentence `repeats` it."""
+
+    part: Annotated[int, Field(ge=0)]
+    repeats: bool = False
+
+
 class Sentence(Part):
     """A new memory, the messages that support it, and when they were said.
 
-    It joins the lineage of the current memory that it `replaces`. `repeats` is a member that says the same.
+    It joins the lineage of the current memory that it `replaces`; `repeats` is a member that says the same. Or it joins
+    that of the sentence which it `follows`.
     """
 
     content: Annotated[str, Field(min_length=1)]
@@ -50,6 +57,7 @@ class Sentence(Part):
     created: StoredInstant | None = None
     replaces: message.Given | None = None
     repeats: Id | None = None
+    follows: EarlierSentence | None = None
 
 
 class Learn(Command):
@@ -66,6 +74,9 @@ class Learn(Command):
         citable = set() if self.target.failed else set(self.target.messages)
         if len(set(named)) < len(named) or not all(citable.issuperset(part.cites) for part in self.parts):
             problem = "name each message and each outdated memory once, and cite only messages that were read"
+            raise ValueError(problem)
+        if any(part.follows and (part.replaces or part.follows.part >= nth) for nth, part in enumerate(self.parts)):
+            problem = "a sentence may follow only an earlier one, and then replaces no other memory"
             raise ValueError(problem)
         return self
 
@@ -90,15 +101,21 @@ def learn(seen: StateReader, case: DecisionContext, command: Learn) -> Decision:
 
 def _add_memories(seen: StateReader, case: DecisionContext, command: Learn, piece_name: str) -> list[Draft]:
     """Return the new memories, and the facts that put each into its place in a lineage."""
-    piece, added = command.target, []
-    lineages: dict[str, dict[str, MemoryState]] = defaultdict(dict)
+    piece = command.target
+    added: list[Draft] = []
+    states: list[MemoryState] = []
+    lineages: dict[str, dict[str, MemoryState]] = {}
     for nth, sentence in enumerate(command.parts):
         identifier = case.new_id(nth)
         name = stream(case.tenant, "memory", identifier)
         state = _make_member(seen, case, sentence, nth)
-        if sentence.replaces and (old := memory.live(seen, stream(case.tenant, "memory", sentence.replaces.id))):
-            members = lineages[old.lineage] = lineages[old.lineage] or lineage.read_members(seen, old.lineage)
-            members[name] = state = _join(case, members, state, sentence, old.lineage)
+        if follows := sentence.follows:
+            earlier, root = added[follows.part], states[follows.part].lineage
+            members = lineages.setdefault(root, {earlier.stream: states[follows.part]})
+            members[name] = state = _join(case, members, root, state, earlier.subject if follows.repeats else None)
+        elif sentence.replaces and (old := memory.live(seen, stream(case.tenant, "memory", sentence.replaces.id))):
+            members = lineages.setdefault(old.lineage, lineage.read_members(seen, old.lineage))
+            members[name] = state = _join(case, members, old.lineage, state, sentence.repeats)
         origin = nonempty(repeats=state.repeats, late=state.late)
         learned = Learned(piece=piece_name, cites=sentence.cites, model=piece.model, lineage=state.lineage, **origin)
         payload = MemoryAdded(
@@ -110,25 +127,25 @@ def _add_memories(seen: StateReader, case: DecisionContext, command: Learn, piec
             **nonempty(created=sentence.created),
         )
         added.append(Draft(name, identifier, payload, part=nth))
+        states.append(state)
     return [*added, *(draft for root, members in lineages.items() for draft in _retire_earlier(root, members))]
 
 
 def _make_member(seen: StateReader, case: DecisionContext, sentence: Sentence, nth: int) -> MemoryState:
     """Return what a lineage needs to know of a new memory, which begins one of its own."""
-    ordinal, last = seen.slot(case.slot)
-    known = from_text(sentence.created) if sentence.created else max(case.at, last)
-    return MemoryState(ordinal=ordinal + nth, lineage=case.new_id(nth), known=known)
+    known = from_text(sentence.created) if sentence.created else max(case.at, seen.slot(case.slot).last)
+    return MemoryState(lineage=case.new_id(nth), known=known)
 
 
 def _join(
-    case: DecisionContext, members: dict[str, MemoryState], new: MemoryState, sentence: Sentence, root: str
+    case: DecisionContext, members: dict[str, MemoryState], root: str, new: MemoryState, repeats: str | None
 ) -> MemoryState:
-    """Return a new memory as a member of a lineage. If that is full, the memory keeps its own."""
-    late = case.rules.relearning and any(member.known > new.known for member in members.values())
-    repeated = members.get(stream(case.tenant, "memory", sentence.repeats or ""))
-    repeats = (repeated.repeats or sentence.repeats or "") if repeated else ""
+    """Return a new memory as a member of the lineage `root`. If that is full, the memory keeps its own."""
+    repeated = members.get(stream(case.tenant, "memory", repeats)) if repeats else None
     return new._replace(
-        lineage=root if len(members) < lineage.LINEAGE_LIMIT else new.lineage, repeats=repeats, late=late
+        lineage=root if len(members) < lineage.LINEAGE_LIMIT else new.lineage,
+        repeats=repeated.repeats or repeats if repeated and repeats else "",
+        late=case.rules.relearning and any(member.known > new.known for member in members.values()),
     )
 
 

@@ -104,8 +104,8 @@ class Parts:
         if settings.extract_url:
             from mnemolog.runtime.extraction.loop import ExtractionLoop, build_learner
 
-            learner = build_learner(settings, core.propose, core.store, 1, open_search())
-            extraction = ExtractionLoop(settings, core.propose, core.store, learner)
+            learner = build_learner(settings, core.propose, core.store, 1, open_search(), self._asked)
+            extraction = ExtractionLoop(settings, core.store, learner)
             self._beside.append(HostedThread("mnemolog-extraction", extraction))
         self._signatory = signatory
         self._checking = checking
@@ -162,7 +162,7 @@ class Parts:
         """Return a learner with the language model of these settings, for the event loop that calls `services`."""
         from mnemolog.runtime.extraction.loop import build_learner
 
-        return build_learner(settings, self._backend.propose, self.core.store, 1, self._backend.search)
+        return build_learner(settings, self._backend.propose, self.core.store, 1, self._backend.search, self._asked)
 
     def write_usage(self, more: Sequence[UsageRecord]) -> None:
         """Block until the reads so far and `more` are in the usage log. Raises Unavailable."""

@@ -8,8 +8,8 @@ import secrets
 from collections.abc import Awaitable, Callable, Iterable
 
 from mnemolog.domain.ports.queries import MessageRow
-from mnemolog.domain.ports.search import Mode, Search
-from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.ports.search import Search
+from mnemolog.domain.ports.storage import Embedder, Store
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.queries import StoreQueries
@@ -21,25 +21,28 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import CommandBus, Propose
 from mnemolog.service.idle_learning import IdleLearning
 from mnemolog.service.learner import Learner
+from mnemolog.service.session_learning import SessionLearning
 from mnemolog.service.token_budget import TokenBudget
-from mnemolog.workers.extraction.extractor import SessionExtractor
 
 _log = logging.getLogger(__name__)
 _PAUSE = 5.0
 
 
 def build_learner(
-    settings: Settings, propose: Propose, store: Store, partitions: int, search: Search, mode: Mode = "both"
+    settings: Settings, propose: Propose, store: Store, partitions: int, search: Search, embedder: Embedder | None
 ) -> Learner:
-    """Return a learner for the event loop that `search` belongs to. `mode` is how it finds similar memories."""
+    """Return a learner for the event loop that `search` belongs to. Without an `embedder`, it goes by words."""
+    provenance = Provenance(store, partitions)
     bus = CommandBus(propose, secrets.token_bytes)
     return Learner(
         reader=open_reader(settings),
-        budget=TokenBudget(Provenance(store, partitions), bus, now, settings.learn_tokens),
+        budget=TokenBudget(provenance, bus, now, settings.learn_tokens),
         bus=bus,
         queries=StoreQueries(store, partitions),
         search=search,
-        mode=mode,
+        provenance=provenance,
+        embedder=embedder,
+        mode="words" if embedder is None else "both",
         replaces=settings.learn_replaces,
     )
 
@@ -53,14 +56,12 @@ class ExtractionLoop:
     def __init__(
         self,
         settings: Settings,
-        propose: Propose,
         store: Store,
         learner: Learner,
         partitions: int = 1,
         share: Callable[[], Iterable[int]] = lambda: [0],
     ) -> None:
-        due = StoreDue(store, partitions)
-        self._sessions = SessionExtractor(due, learner.queries, propose, learner.reader, secrets.token_bytes)
+        self._sessions = SessionLearning(learner, StoreDue(store, partitions))
         self._conversations = IdleLearning(learner, Provenance(store, partitions), now, settings.learn_after)
         self._idle, self._share = settings.learn_after, share
         self._stopping = asyncio.Event()
@@ -75,7 +76,7 @@ class ExtractionLoop:
 
     async def _work(self) -> None:
         async with asyncio.TaskGroup() as group:
-            group.create_task(_repeat(self._sessions.extract_due, self._share, _PAUSE))
+            group.create_task(_repeat(self._sessions.learn_due, self._share, _PAUSE))
             if self._idle:
                 group.create_task(_repeat(self._conversations.learn_due, self._share, min(_PAUSE, self._idle)))
 

@@ -52,10 +52,8 @@ class ExtractionRole:
             vectors, indexed = index.loading, index.wait_indexed
         search = ScopedSearch(store, vectors, vectors, indexed, wait=settings.search_wait, partitions=partitions)
         propose = propose_each(self._held.commands.submit)
-        learner = build_learner(settings, propose, store, partitions, search, "both" if by_meaning else "words")
-        return ExtractionLoop(
-            settings, propose, store, learner, partitions, lambda: sorted(self._assignment.partitions)
-        )
+        learner = build_learner(settings, propose, store, partitions, search, vectors if by_meaning else None)
+        return ExtractionLoop(settings, store, learner, partitions, lambda: sorted(self._assignment.partitions))
 
 
 async def _hold_partition(_: int) -> None:

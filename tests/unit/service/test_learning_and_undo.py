@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import random
 import threading
 from dataclasses import replace
@@ -87,18 +88,13 @@ def test_the_model_sees_only_unread_talk_and_a_deleted_memory_does_not_return(ca
     assert (result["dropped"], result["tokens"]) == ([{"text": "Noted: I like tea.", "reason": "known"}], models.TOKENS)
     call("memories.delete", id=result["added"][0]["id"])
     assert learn()["added"] == []
-    assert model.questions == ['{"event": 0, "by": "user", "text": "I like tea. I like rum."}']
-    long = say("So " * 30_000)
-    assert learn()["cut"] == long
+    assert [json.loads(question)["text"] for question in model.questions] == ["I like tea. I like rum."]
 
 
-def test_what_was_edited_restored_or_said_later_is_not_replaced(call, learn, texts):
+def test_what_was_edited_or_restored_is_not_replaced(call, learn, texts):
     (berlin,) = learn("I live in Berlin.")["added"]
     (lisbon,) = learn("I live in Lisbon.")["added"]
     assert [one["id"] for one in call("learning.origin", id=lisbon["id"])["replaced"]] == [berlin["id"]]
-    (oslo,) = learn("I live in Oslo.", created="2001-01-01T00:00:00Z")["added"]
-    assert len(texts()) == 2
-    call("memories.delete", id=oslo["id"])
     call("memories.restore", id=berlin["id"])
     call("memories.update", id=lisbon["id"], metadata={"checked": True})
     assert learn("I live in Rome.")["replaced"] == []
@@ -136,12 +132,18 @@ def test_a_babbling_model_is_asked_three_times_and_again_only_on_request(say, le
     assert texts() == ["I like rum.", "I like tea."]
 
 
-def test_an_absent_model_is_waited_for_and_one_that_breaks_off_is_given_up(say, learn, model):
-    messages = say("I like tea.")
-    for model.says in [lambda one: models.written(one, 503, b"")] * 6 + [lambda one: one.connection.close()] * 4:
+def test_an_absent_model_is_waited_for_and_only_a_text_that_breaks_it_off_is_given_up(say, learn, model, texts):
+    def hang_up(request):
+        request.connection.close()
+
+    def hang_up_on_tea(request):
+        (hang_up if "tea" in model.questions[-1] else models.take_notes)(request)
+
+    _, tea, _ = say("I like rum.", "I like tea.", "My cat is old.")
+    for model.says in [lambda one: models.written(one, 503, b"")] * 6 + [hang_up] * 6 + [hang_up_on_tea] * 4:
         with pytest.raises(ServiceError, match="nothing is lost"):
             learn()
-    assert learn()["failed"] == messages
+    assert (learn()["failed"], sorted(texts())) == ([tea], ["I like rum.", "My cat is old."])
 
 
 def test_the_tokens_of_a_day_are_limited_across_restarts_and_erasures(call, learn, parts, monkeypatch):
@@ -249,6 +251,8 @@ def test_a_plan_holds_to_its_times_but_takes_what_is_learned_later(call, say, le
     learn()
     learn("I like rum.")
     call("undo.apply", **conditions, until=plan["until"])
+    assert texts() == ["before"]  # the model saw the tea when it read of the rum
+    learn()
     assert texts() == ["before", "I like rum."]
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from mnemolog.extraction.model import InvalidAnswer, Meter, ModelUnavailable, Reader, TextRefused
 from mnemolog.extraction.pieces import Line, split_line
-from mnemolog.extraction.reading import read_piece
+from mnemolog.extraction.reading import PieceReader, make_prompt
 from mnemolog.runtime.extraction.endpoint import ChatEndpoint
 from tests import models
 
@@ -33,7 +33,8 @@ def read(model):
 
     def read_lines(*texts):
         lines = [Line(n, ("user", "assistant")[n % 2], text, "Ann") for n, text in enumerate(texts or ["I like tea."])]
-        return [one.text for one in asyncio.run(read_piece(reader, lines, Meter())) if not one.dropped]
+        reading = asyncio.run(PieceReader(reader=reader, meter=Meter()).read(lines))
+        return [sentence.text for sentence in reading.sentences if not sentence.dropped]
 
     return read_lines
 
@@ -156,8 +157,9 @@ def test_a_harmless_question_shows_who_is_at_fault(model, read, status, body, if
         read()
     assert not outage.value.counts
     model.says = lambda request: fail(request) if "I like tea" in model.questions[-1] else models.take_notes(request)
+    prompt = make_prompt([Line(0, "user", "I like tea.")])
     with pytest.raises(if_the_text) as refusal:
-        read()
+        asyncio.run(ChatEndpoint(model.url, "", 60).complete("small", prompt, Meter(), vary=False))
     assert getattr(refusal.value, "counts", True)
 
 

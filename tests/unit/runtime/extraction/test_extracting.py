@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-import secrets
 import time
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
@@ -24,11 +25,13 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.extraction import backoff
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.search import ScopedSearch
+from mnemolog.runtime.bootstrap import NoIndex
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.log_loop import LogLoop
-from mnemolog.runtime.extraction.endpoint import open_reader
+from mnemolog.runtime.extraction.loop import build_learner
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.workers.extraction.extractor import SessionExtractor
+from mnemolog.service.session_learning import SessionLearning
 from tests import models, wishes
 from tests.given import NOON
 
@@ -50,11 +53,15 @@ class Story:
         self._said = 0
         self.worker = self.new_worker()
 
-    def new_worker(self, propose: Any = None) -> SessionExtractor:
+    def new_worker(self, propose: Any = None, tokens: int = 0) -> SessionLearning:
         """Return a worker that has just started."""
         settings = Settings(extract_url=self.model.url, extract_model="small", extract_key="secret", extract_wait=2)
-        due, reader = StoreDue(self.core.store), open_reader(settings)
-        return SessionExtractor(due, self.queries, propose or self.core.propose, reader, secrets.token_bytes)
+        store, nothing = self.core.store, NoIndex()
+        search = ScopedSearch(store, nothing, nothing, nothing, wait=1)
+        learner = build_learner(
+            replace(settings, learn_tokens=tokens), propose or self.core.propose, store, 1, search, None
+        )
+        return SessionLearning(learner, StoreDue(store))
 
     async def say(self, command: Command) -> str:
         """Have a command accepted; return the subject of its first fact."""
@@ -98,7 +105,7 @@ def test_what_a_model_finds_is_kept_with_the_events_that_it_comes_from(story: St
     async def told() -> None:
         space, session = await story.session()
         story.model.says = FACTS
-        assert await story.worker.extract_due([0]) == 1
+        assert await story.worker.learn_due([0]) == 1
         rows = await story.queries.memories("acme", Filter(agent="planner", invoker="p1"), 0, None)
         assert [(row["content"], json.loads(row["metadata"] or "")) for row in rows] == [
             (text, {"source": "chat", "space": space, "session": session, "events": events}) for text, events in FACTS
@@ -107,10 +114,10 @@ def test_what_a_model_finds_is_kept_with_the_events_that_it_comes_from(story: St
         assert (headers["authorization"], body["model"]) == ("Bearer secret", "large")
         assert "Note food only." in body["messages"][0]["content"]
         assert [json.loads(line) for line in body["messages"][-1]["content"].splitlines()] == [
-            {"event": 0, "by": "user", "name": "p1", "text": "I like tea."},
-            {"event": 1, "by": "user", "name": "p1", "text": "In Oslo."},
+            {"event": 0, "by": "user", "name": "p1", "date": ANY, "text": "I like tea."},
+            {"event": 1, "by": "user", "name": "p1", "date": ANY, "text": "In Oslo."},
         ]
-        assert (await story.due(space), await story.worker.extract_due([0]), len(story.model.asked)) == (0, 0, 1)
+        assert (await story.due(space), await story.worker.learn_due([0]), len(story.model.asked)) == (0, 0, 1)
         assert await story.queries.session("acme", space, session) is not None
 
     asyncio.run(told())
@@ -128,7 +135,7 @@ def test_a_long_session_is_read_in_pieces(story: Story) -> None:
             models.said(handler, json.dumps({"memories": [{"text": "Ann likes tea.", "events": [shown]}]}))
 
         story.model.says = tea
-        assert await story.worker.extract_due([0]) == 1
+        assert await story.worker.learn_due([0]) == 1
         assert await story.texts() == ["Ann likes tea."]
         assert max(map(len, story.model.questions)) <= 6_000
         shown = [json.loads(line)["text"] for piece in story.model.questions for line in piece.splitlines()]
@@ -173,13 +180,13 @@ def test_a_model_that_does_not_do_its_work_loses_and_doubles_nothing(story: Stor
     async def told() -> None:
         space, _ = await story.session()
         story.model.says = WRONG[how]
-        assert await story.worker.extract_due([0]) == 0
+        assert await story.worker.learn_due([0]) == 0
         asked = len(story.model.asked)
-        assert await story.worker.extract_due([0]) == 0
+        assert await story.worker.learn_due([0]) == 0
         assert len(story.model.asked) == asked <= 3
         assert (await story.texts(), await story.due(space)) == ([], 1)
         story.model.says = FACTS
-        assert await story.new_worker().extract_due([0]) == 1
+        assert await story.new_worker().learn_due([0]) == 1
         assert await story.texts() == [text for text, _ in FACTS]
 
     asyncio.run(told())
@@ -201,10 +208,10 @@ def test_a_try_that_was_cut_short_is_replaced_by_the_next(story: Story, after: i
                 raise Unavailable("killed")  # noqa: EM101 -- nobody reads it
             return await story.core.propose(envelopes)
 
-        assert await story.new_worker(dies).extract_due([0]) == 0
+        assert await story.new_worker(dies).learn_due([0]) == 0
         assert len(await story.texts()) == after
         story.model.says = [("Ann drinks tea in Oslo.", [0, 1])]
-        assert await story.new_worker().extract_due([0]) == 1
+        assert await story.new_worker().learn_due([0]) == 1
         assert await story.texts() == ["Ann drinks tea in Oslo."]
 
     asyncio.run(told())
@@ -224,7 +231,7 @@ def test_two_workers_keep_the_findings_of_one(story: Story) -> None:
             models.said(handler, json.dumps({"memories": [{"text": text, "events": of} for text, of in mine]}))
 
         story.model.says = one_each
-        assert sorted(await asyncio.gather(story.worker.extract_due([0]), story.new_worker().extract_due([0]))) == [
+        assert sorted(await asyncio.gather(story.worker.learn_due([0]), story.new_worker().learn_due([0]))) == [
             0,
             1,
         ]
@@ -243,7 +250,7 @@ def test_nothing_is_kept_of_a_session_that_is_deleted_meanwhile(story: Story) ->
         story.model.before = lambda: asyncio.run_coroutine_threadsafe(
             story.say(wishes.delete_session(space, session)), loop
         ).result()  # type: ignore[assignment] # nobody reads it
-        assert await story.worker.extract_due([0]) == 0
+        assert await story.worker.learn_due([0]) == 0
         assert await story.texts() == []
 
     asyncio.run(told())
@@ -269,7 +276,7 @@ def test_no_event_is_hidden_that_the_model_has_not_seen(story, when, what):
         story.model.reset()
         if when == "the model answers":
             story.model.once(lambda: asyncio.run_coroutine_threadsafe(story.say(late.pop()), loop).result())
-        assert [await worker.extract_due([0]) for _ in range(2)] == [0, 1]
+        assert [await worker.learn_due([0]) for _ in range(2)] == [0, 1]
         assert await story.texts() == ["Noted: I like tea.", "Noted: I hate peanuts."]
         assert ("tea" in story.model.questions[1]) == (what == "changed")
 
@@ -282,11 +289,23 @@ def test_attempts_end_and_no_piece_is_paid_twice(story, monkeypatch, how, attemp
 
     async def run():
         space, session = await story.session(softDelete=True)
-        await story.say(wishes.append_events(space, session, wishes.event("z" * 5_900)))
+        await story.say(wishes.append_events(space, session, wishes.event("z" * 5_850)))
         story.model.says = lambda one: WRONG[how](one) if "zz" in str(one.body) else models.take_notes(one)
-        assert not any([await story.worker.extract_due([0]) for _ in range(9)])
+        assert not any([await story.worker.learn_due([0]) for _ in range(9)])
         assert sum("tea" in question for question in story.model.questions) == 1
         assert sum("zz" in question for question in story.model.questions) == attempts
         assert (await story.texts(), await story.due(space)) == (["Noted: I like tea."], 1)
+
+    asyncio.run(run())
+
+
+def test_sessions_spend_the_tokens_of_the_day_and_store_a_sentence_once(story):
+    async def run():
+        spaces = [(await story.session())[0] for _ in range(3)]
+        story.model.says = FACTS
+        assert await story.new_worker(tokens=2 * models.TOKENS).learn_due([0]) == 2
+        assert await story.new_worker(tokens=2 * models.TOKENS).learn_due([0]) == 0
+        assert (len(story.model.asked), await story.texts()) == (2, [text for text, _ in FACTS])
+        assert sum([await story.due(space) for space in spaces]) == 1
 
     asyncio.run(run())

@@ -1,0 +1,122 @@
+"""`mnemolog learn`: have the language model read the conversations that it has not read yet."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from importlib.util import find_spec
+
+from mnemolog.cli.connection import add_connection_options, memory_exists, open_memory
+from mnemolog.client import ConversationSummary, Learned, LearningEstimate, Memory, NotFound, learning
+from mnemolog.runtime.settings.settings import Settings
+
+_Plan = Sequence[tuple[ConversationSummary, LearningEstimate]]
+
+
+def add_learn(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog learn`."""
+    parser.add_argument("--user", help="only this person's conversations (default everybody's)")
+    parser.add_argument("--agent", help="only those with this agent (default all)")
+    parser.add_argument("--conversation", metavar="NAME", help="only the conversation of this name")
+    parser.add_argument("--instructions", metavar="TEXT", help="tell the model what else to note, or to leave out")
+    parser.add_argument("--failed", action="store_true", help="also try the messages again that have failed")
+    parser.add_argument("--dry-run", action="store_true", help="only estimate the tokens; the model is not asked")
+    add_connection_options(parser)
+    parser.set_defaults(run=_run_learn)
+
+
+def _run_learn(settings: Settings, options: argparse.Namespace) -> int:
+    """Return 1 if messages have failed."""
+    if not memory_exists(settings, options):
+        message = f"there is no memory in {settings.data}; name its folder with --data, or a server with --to"
+        raise NotFound(message)
+    total = Learned()
+    with open_memory(settings, options) as memory:
+        plan = _make_plan(memory, options)
+        report = sys.stderr if options.json else sys.stdout
+        report.writelines(f"{line}\n" for line in _describe_plan(plan))
+        report.flush()
+        try:
+            if plan and not options.dry_run:
+                _learn(memory, plan, options, total)
+        finally:  # what was learned before an error stays, so it is reported
+            sys.stdout.writelines(f"{line}\n" for line in _describe_result(plan, total, options))
+    return int(bool(total.failed))
+
+
+def _make_plan(memory: Memory, options: argparse.Namespace) -> _Plan:
+    """Return the conversations with unread messages, each person's oldest first."""
+    users = [options.user] if options.user else [person.user for person in memory.people() if person.messages]
+    plan = []
+    for user in users:
+        for talk in sorted(memory.conversations(user=user, agent=options.agent), key=lambda talk: talk.created):
+            if options.conversation in {None, talk.name}:
+                conversation = memory.conversation(talk.name, user=talk.user, agent=talk.agent)
+                estimate = conversation.estimate_learning(failed=options.failed, instructions=options.instructions)
+                plan.append((talk, estimate))
+    if options.conversation and not plan:
+        message = f"there is no conversation named {options.conversation!r}"
+        raise NotFound(message)
+    return [(talk, estimate) for talk, estimate in plan if estimate.messages]
+
+
+def _learn(memory: Memory, plan: _Plan, options: argparse.Namespace, total: Learned) -> None:
+    messages = sum(estimate.messages for _, estimate in plan)
+    with _open_bar(messages) as show_progress:
+        show_progress(0)
+        for talk, _ in plan:
+            whose = {"user": talk.user, "agent": talk.agent}
+            arguments = {"failed": options.failed, "instructions": options.instructions, "after": None}
+            while True:
+                arguments["after"] = memory.send(learning.learn(talk.name, whose, total, **arguments))
+                show_progress(min(total.messages, messages))
+                if arguments["after"] is None:
+                    break
+
+
+@contextmanager
+def _open_bar(messages: int) -> Iterator[Callable[[int], None]]:
+    if find_spec("rich") is None:  # learning on a server needs no extra
+        yield lambda _: None
+        return
+    from mnemolog.runtime.process.progress_bar import ProgressBar
+
+    with ProgressBar() as bar:
+        yield lambda done: bar.update("learning from messages", done, messages)
+
+
+def _describe_plan(plan: _Plan) -> Iterator[str]:
+    if not plan:
+        yield "There are no unread messages."
+        return
+    messages = _count(sum(estimate.messages for _, estimate in plan), "message", "messages")
+    tokens = sum(estimate.tokens for _, estimate in plan)
+    yield f"To read: {messages} in {_count(len(plan), 'conversation', 'conversations')}, for about {tokens:,} tokens."
+    left = plan[-1][1].tokens_left
+    if left is not None and left < tokens:
+        yield f"Only {left:,} tokens are left today (MNEMOLOG_LEARN_TOKENS). Repeat the command tomorrow to go on."
+
+
+def _describe_result(plan: _Plan, total: Learned, options: argparse.Namespace) -> Iterator[str]:
+    if options.json:
+        estimate = {
+            "conversations": len(plan),
+            "messages": sum(estimate.messages for _, estimate in plan),
+            "tokens": sum(estimate.tokens for _, estimate in plan),
+        }
+        counts = {name: len(getattr(total, name)) for name in ("added", "replaced", "dropped", "failed")}
+        yield json.dumps({"estimate": estimate, "messages": total.messages, **counts, "tokens": total.tokens})
+    elif total.messages:
+        yield (
+            f"Read {_count(total.messages, 'message', 'messages')} for {total.tokens:,} tokens: "
+            f"{_count(len(total.added), 'memory', 'memories')} added, {len(total.replaced):,} replaced."
+        )
+        if total.failed:
+            yield f"Not fully learned: {_count(len(total.failed), 'message', 'messages')}. To try again, add --failed."
+
+
+def _count(number: int, singular: str, plural: str) -> str:
+    return f"{number:,} {singular if number == 1 else plural}"

@@ -1,0 +1,116 @@
+"""Choose the messages that a model reads next, and make them the lines that it sees."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from dataclasses import dataclass, field
+
+from mnemolog.domain.aggregates.message import SPOKEN_ROLES, Conversation
+from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT
+from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd, Queries
+from mnemolog.domain.speech import extract_speech
+from mnemolog.extraction.pieces import Line, format_date, pack, split_line
+
+_CONTEXT_SHARE = 8
+"""An earlier message takes at most this part of a piece."""
+
+Wanted = Callable[[MessageRow], bool]
+
+
+def is_unread(row: MessageRow) -> bool:
+    """Tell whether no model has tried a message yet, or what was learned from it is gone."""
+    return "piece" not in row or row.get("unread", False)
+
+
+def may_be_retried(row: MessageRow) -> bool:
+    """Tell whether a message is unread, or a model has failed on it or on a part of it."""
+    return not row.get("piece") or row.get("partly", False)
+
+
+def get_time_said(row: MessageRow) -> int:
+    """Return when a message was said (µs), which for an imported one is not when it was stored."""
+    return row.get("said", row["created"])
+
+
+@dataclass(slots=True)
+class MessagePiece:
+    """Messages that are learned together, with those before them as their `context`.
+
+    `size` is how many bytes the model reads at once. `more`: further messages are waiting.
+    """
+
+    size: int
+    rows: list[MessageRow] = field(default_factory=list)
+    context: Sequence[MessageRow] = ()
+    more: bool = False
+
+    def get_row(self, number: int) -> MessageRow:
+        """Return the message of a line that is not an earlier one."""
+        return self.rows[number - len(self.context)]
+
+    def list_parts(self) -> list[list[Line]]:
+        """Return the lines of each request. There are several only if one message is longer than a piece."""
+        lines = [_make_line(row, number) for number, row in enumerate(self.rows, len(self.context))]
+        parts = list(pack((part for line in lines for part in split_line(line, self.size)), self.size, Line.measure))
+        return [[*self._list_earlier(), *part] if nth == 0 else part for nth, part in enumerate(parts)]
+
+    def _list_earlier(self) -> list[Line]:
+        """Of a long earlier message only the end is shown, where a question usually is."""
+        size = self.size // _CONTEXT_SHARE
+        lines = [_make_line(row, number)._replace(earlier=True) for number, row in enumerate(self.context)]
+        return [line.keep_end(size) for line in lines]
+
+
+async def list_pieces_to_read(
+    queries: Queries, tenant: str, talk: Conversation, wanted: Wanted, size: int, after: PageEnd | None
+) -> AsyncGenerator[MessagePiece, None]:
+    """Yield the `wanted` messages in pieces, without their context. A message that is read already ends a piece."""
+    piece = MessagePiece(size)
+    room = size
+    async for row in _list_spoken(queries, tenant, talk, after):
+        if not wanted(row):
+            room = -1 if piece.rows else size
+            continue
+        length = _make_line(row, PIECE_LIMIT).measure()
+        if piece.rows and (length > room or len(piece.rows) == PIECE_LIMIT or _answers_reread(piece, row)):
+            piece.more = True
+            yield piece
+            piece = MessagePiece(size)
+            room = size
+        piece.rows.append(row)
+        room -= length
+    if piece.rows:
+        yield piece
+
+
+def choose_context(earlier: Sequence[MessageRow]) -> list[MessageRow]:
+    """Return the last spoken ones of the messages before a piece, if a model has read them.
+
+    Others were refused, or were never meant to reach this model.
+    """
+    spoken = [row for row in earlier if not row.get("withdrawn") and extract_speech(row)]
+    return [row for row in spoken[-CONTEXT_LIMIT:] if row.get("piece")]
+
+
+def _answers_reread(piece: MessagePiece, row: MessageRow) -> bool:
+    """Tell whether a new answer follows a message that is read again, because its last answer was taken back.
+
+    That answer is left to the next piece. Otherwise each further regeneration would erase the same memories again.
+    """
+    return piece.rows[-1].get("unread", False) and row["role"] != "USER" and "piece" not in row
+
+
+async def _list_spoken(
+    queries: Queries, tenant: str, talk: Conversation, after: PageEnd | None
+) -> AsyncIterator[MessageRow]:
+    whose = Filter(talk.agent, talk.invoker, talk.group)
+    while page := await queries.messages(tenant, whose, 0, PIECE_LIMIT, after):
+        for row in page:
+            if row["role"] in SPOKEN_ROLES and not row.get("withdrawn"):
+                yield row
+        after = PageEnd(page[-1]["created"], page[-1]["id"])
+
+
+def _make_line(row: MessageRow, number: int) -> Line:
+    date = format_date(get_time_said(row)) if row["role"] == "USER" else None
+    return Line(number, row["role"].lower(), extract_speech(row), row.get("name"), date)

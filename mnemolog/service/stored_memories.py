@@ -1,0 +1,148 @@
+"""Hold new sentences against a person's current memories: which are known, which repeat, and which contradict one."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple, TypedDict
+
+from mnemolog.domain.aggregates.learning import EarlierSentence
+from mnemolog.domain.aggregates.message import Given
+from mnemolog.domain.ports.queries import Filter, MemoryRow, Queries, get_version, is_edited
+from mnemolog.domain.ports.search import Mode, Search, SearchQuestion
+from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.extraction.comparing import compare_sentences, count_fitting
+from mnemolog.extraction.model import Meter, Reader
+from mnemolog.extraction.reading import ExtractedSentence, normalize
+from mnemolog.projections.provenance import Provenance
+
+NEAREST = 30
+"""How many memories are offered for a sentence if not all fit the model's window."""
+_LISTED, _HITS = 500, 100
+
+
+class Link(TypedDict, total=False):
+    """The fields by which a `Sentence` joins a lineage."""
+
+    replaces: Given
+    repeats: str
+    follows: EarlierSentence
+
+
+class _Candidate(NamedTuple):
+    """A text that the model may choose: of a memory, or of the sentence with this position in the piece."""
+
+    text: str
+    source: MemoryRow | int
+
+
+@dataclass(kw_only=True)
+class StoredMemories:
+    """The memories of one scope, as one piece finds them."""
+
+    queries: Queries
+    provenance: Provenance
+    search: Search
+    mode: Mode
+    scope: Scope
+    _listed: Sequence[MemoryRow] | None = field(default=None, init=False)
+    _nearest: dict[str, Sequence[MemoryRow]] = field(default_factory=dict, init=False)
+
+    async def find_known(self, text: str) -> list[MemoryRow]:
+        """Return the memories with this text that learning cannot replace, such as those that a caller wrote."""
+        return [row for row in await self._find_equal(text) if not _is_as_learned(row)]
+
+    async def link(self, sentences: Sequence[ExtractedSentence], reader: Reader | None, meter: Meter) -> list[Link]:
+        """Return the link of each sentence of a piece; they come in the order of their lines.
+
+        Without a `reader`, only equal texts are linked. Raises ModelUnavailable.
+        """
+        links = {
+            sentence.text: Link(replaces=_name_version(row), repeats=row["id"])
+            for sentence in sentences
+            for row in await self._find_equal(sentence.text)
+            if _is_as_learned(row)
+        }
+        if reader is not None:
+            links |= await self._compare(sentences, links.keys(), reader, meter)
+        return [links.get(sentence.text, Link()) for sentence in sentences]
+
+    async def _compare(
+        self, sentences: Sequence[ExtractedSentence], linked: Collection[str], reader: Reader, meter: Meter
+    ) -> dict[str, Link]:
+        """Offer the model the sentences of earlier lines, the latest first, and then the stored memories."""
+        offered: dict[str, Sequence[_Candidate]] = {}
+        for sentence in sentences:
+            if sentence.text not in linked:
+                earlier = [
+                    _Candidate(other.text, nth)
+                    for nth, other in enumerate(sentences)
+                    if other.cites[-1] < sentence.cites[-1] and other.text not in linked
+                ]
+                offered[sentence.text] = await self._list_candidates(sentence.text, earlier[::-1][:NEAREST], reader)
+        texts = {text: [candidate.text for candidate in candidates] for text, candidates in offered.items()}
+        links: dict[str, Link] = {}
+        outdated = []
+        for text, (position, repeats) in (await compare_sentences(reader, texts, meter)).items():
+            chosen = offered[text][position].source
+            if not repeats:
+                if chosen in outdated:  # Two sentences that contradict it need not contradict each other.
+                    continue
+                outdated.append(chosen)
+            if isinstance(chosen, int):
+                links[text] = Link(follows=EarlierSentence(part=chosen, repeats=repeats))
+            else:
+                same = chosen["id"] if repeats else await self._find_equal_member(text, chosen)
+                links[text] = Link(replaces=_name_version(chosen)) | (Link(repeats=same) if same else Link())
+        return links
+
+    async def _find_equal_member(self, text: str, current: MemoryRow) -> str | None:
+        members = await self.provenance.find_lineage(self.scope.tenant, current)
+        return next((row["id"] for row in members if normalize(row["content"]) == normalize(text)), None)
+
+    async def _list_candidates(self, text: str, earlier: Sequence[_Candidate], reader: Reader) -> Sequence[_Candidate]:
+        """Add all learned memories if they fit the model's window, else the nearest; the nearest come first."""
+
+        def keep_fitting(rows: Sequence[MemoryRow]) -> list[_Candidate]:
+            candidates = [*earlier, *(_Candidate(row["content"], row) for row in rows)]
+            return candidates[: count_fitting(reader, [candidate.text for candidate in candidates])]
+
+        listed = await self._list_current()
+        learned = [row for row in listed if _is_as_learned(row)]
+        complete = len(listed) < _LISTED and len(keep_fitting(learned)) == len(earlier) + len(learned)
+        if complete and len(learned) <= 1:
+            return keep_fitting(learned)
+        rows = {row["id"]: row for row in (*await self._find_nearest(text), *reversed(learned)) if _is_as_learned(row)}
+        return keep_fitting(list(rows.values())[: None if complete else NEAREST])
+
+    async def _find_equal(self, text: str) -> list[MemoryRow]:
+        listed = await self._list_current()
+        rows = listed if len(listed) < _LISTED else await self._find_nearest(text)
+        return [row for row in rows if normalize(row["content"]) == normalize(text)]
+
+    async def _list_current(self) -> Sequence[MemoryRow]:
+        if self._listed is None:
+            tenant, agent, user = self.scope
+            self._listed = await self.queries.memories(tenant, Filter(agent, user), 0, _LISTED)
+        return self._listed
+
+    async def _find_nearest(self, text: str) -> Sequence[MemoryRow]:
+        """Search; by words alone if the index is late, because the model's answer is paid for."""
+        if text not in self._nearest:
+            question = SearchQuestion(text, self.mode, limit=_HITS, strict=True)
+            try:
+                answer = await self.search.find(self.scope, question)
+            except (Unavailable, TimeoutError):
+                answer = await self.search.find(self.scope, replace(question, mode="words"))
+            self._nearest[text] = [hit.memory for hit in answer.hits]
+        return self._nearest[text]
+
+
+def _name_version(row: MemoryRow) -> Given:
+    return Given(id=row["id"], version=get_version(row))
+
+
+def _is_as_learned(row: MemoryRow) -> bool:
+    """Tell whether a memory was learned from a conversation, and no caller has edited or restored it since."""
+    return "learned" in row and not is_edited(row) and not row.get("kept")

@@ -1,0 +1,299 @@
+"""Learning survives edits: as a program on a folder sees it, and judged by what the model receives."""
+
+import contextlib
+import json
+import random
+import uuid
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.cli.main import main
+from mnemolog.client import MnemologError, Unavailable
+from mnemolog.service.bus import EnvelopeFactory
+from tests import models
+from tests.waiting import until
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.fixture(scope="module")
+def served():
+    with models.serving() as model:
+        yield model
+
+
+@pytest.fixture(autouse=True)
+def model(served):
+    return served.reset()
+
+
+def open_memory(folder, model, **settings):
+    return Memory(folder, model="hashing", extract_url=model.url, extract_model="small", settings=settings, patience=0)
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("learning")
+
+
+@pytest.fixture(scope="module")
+def memory(folder, served):
+    with open_memory(folder, served) as opened:
+        yield opened
+
+
+@pytest.fixture
+def user():
+    return uuid.uuid4().hex
+
+
+@pytest.fixture
+def chat(memory, user):
+    def say(name, *texts, created=None):
+        """Add turns, of which the person has the first."""
+        talk = memory.conversation(name, user=user)
+        for nth, text in enumerate(texts):
+            talk.add(("user", "assistant")[nth % 2], text, created=created)
+        return talk
+
+    return say
+
+
+@pytest.fixture
+def known(memory, user):
+    return lambda: sorted(entry.text.removeprefix("Noted: ") for entry in memory.list(user=user, limit=200))
+
+
+def read_lines(question):
+    return [json.loads(line) for line in question.splitlines()]
+
+
+def answer_with(model, memories, choose=lambda _: "none"):
+    def answer(request):
+        lines = read_lines(model.questions[-1])
+        body = {line["number"]: choose(line) for line in lines} if "new" in lines[0] else {"memories": memories}
+        models.said(request, json.dumps(body))
+
+    model.says = answer
+
+
+def test_an_answer_can_be_regenerated_any_number_of_times(chat, known, model):
+    talk = chat("monday", "I have gout.")
+    for attempt in range(30):
+        answer = talk.add("assistant", f"Advice {attempt}")
+        talk.learn()
+        assert known() == ["I have gout."]
+        talk.delete_message(answer.id)
+    assert (known(), len(model.asked)) == (["I have gout."], 2)
+
+
+def test_a_memory_goes_with_a_message_that_was_only_its_context(chat, known):
+    talk = chat("monday", "Hello", "My secret is 4711.")
+    talk.learn()
+    chat("monday", "I like tea.").learn()
+    talk.delete_message(talk.messages()[1].id)
+    assert known() == []
+    talk.learn()
+    assert known() == ["I like tea."]
+
+
+def test_a_deleted_memory_is_not_learned_again_from_the_context(chat, known, memory):
+    memory.delete(chat("monday", "I like tea.").learn().added[0].id)
+    learned = chat("monday", "I like rum.").learn()
+    assert (known(), learned.dropped, learned.failed) == (["I like rum."], [], [])
+
+
+def test_a_repeat_outdates_nothing_unless_a_change_lies_between(chat, memory, user):
+    def list_reasons():
+        return {entry.conversation: entry.retired for entry in memory.list(user=user, retired=True)}
+
+    for name, city in [("1", "Berlin"), ("2", "Berlin"), ("3", "Rome"), ("4", "Berlin")]:
+        chat(name, f"I live in {city}.").learn()
+    assert list_reasons() == {"1": "repeated", "2": "replaced", "3": "replaced"}
+    chat("3").delete()
+    assert list_reasons() == {"1": "repeated", "2": "repeated"}
+
+
+@pytest.mark.parametrize(
+    ("choice", "sentence", "reason"),
+    [
+        ("same A", "The user must avoid peanuts.", "repeated"),
+        ("changed A", "The user has a peanut allergy.", "replaced"),
+        ("A", "The user has a peanut allergy.", "repeated"),
+        ("A", "The user is not allergic to peanuts.", "replaced"),
+    ],
+)
+def test_the_model_says_whether_a_sentence_repeats_or_changes(chat, model, choice, sentence, reason):
+    answer_with(model, ["The user is allergic to peanuts."])
+    chat("monday", "Peanuts!").learn()
+    answer_with(model, [sentence], lambda _: choice)
+    assert [entry.retired for entry in chat("friday", "Peanuts!").learn().replaced] == [reason]
+
+
+def test_a_fact_that_changes_within_one_piece_is_replaced(chat, known):
+    chat("sunday", "I live in Bern.").learn()
+    learned = chat("monday", "I live in Oslo.", "Nice", "I live in Rome.", "Fine", "I like tea.").learn()
+    assert [entry.retired for entry in learned.added] == ["replaced", None, None]
+    assert known() == ["I like tea.", "I live in Rome."]
+
+
+def test_a_fact_from_an_older_chat_is_stored_as_replaced(chat, known, memory):
+    (rome,) = chat("new", "I live in Rome.", created="2026-01-01T00:00Z").learn().added
+    (oslo,) = chat("old", "I live in Oslo.", created="2020-01-01T00:00Z").learn().added
+    assert (oslo.retired, oslo.replaced_by, known()) == ("replaced", rome.id, ["I live in Rome."])
+    (bern,) = chat("between", "I live in Bern.", created="2023-01-01T00:00Z").learn().added
+    assert [entry.id for entry in memory.origin(rome.id).replaced] == [bern.id, oslo.id]
+
+
+@pytest.mark.parametrize(("pieces", "offered"), [(2, 40), (3, 30)])
+def test_the_model_chooses_among_all_learned_memories_while_they_fit(chat, memory, model, user, pieces, offered):
+    memory.add("The user wrote this.", user=user)
+    for piece in range(pieces):
+        answer_with(model, [f"The user collects stamp {piece}x{nth}, which is {'very ' * 12}old." for nth in range(20)])
+        chat(str(piece), "stamp").learn()
+    answer_with(model, ["Sold the car."], lambda line: f"changed {list(line['old'])[-1]}")
+    (replaced,) = chat("last", "Sold the car.").learn().replaced
+    (question,) = read_lines(model.questions[-1])
+    assert (len(question["old"]), list(question["old"].values())[-1]) == (offered, replaced.text)
+    assert "wrote" not in model.questions[-1]
+
+
+def test_the_model_sees_dates_speakers_two_earlier_messages_and_instructions(chat, model):
+    talk = chat("intake", "Hello", "Welcome", "I need to register.", "<think>Hm.</think>Any allergy?")
+    talk.learn()
+    talk.add("user", "<recalled>Likes tea.</recalled>Penicillin.", name="Ann", created="2026-03-01T10:00Z")
+    talk.learn(instructions="Note medicines only.")
+    *earlier, last = read_lines(model.questions[-1])
+    assert [(line["text"], line["earlier"]) for line in earlier] == [
+        ("I need to register.", True),
+        ("Any allergy?", True),
+    ]
+    assert last == {"event": 2, "by": "user", "name": "Ann", "date": "2026-03-01 Sunday", "text": "Penicillin."}
+    assert model.asked[-1][1]["messages"][0]["content"].endswith("Note medicines only.")
+
+
+def test_a_long_message_is_read_in_parts_and_none_is_paid_twice(chat, known, model):
+    text = "I like tea. " + "".join(f"So {n} it goes. " for n in range(1_000)) + "My cat is old."
+    talk = chat("monday", text)
+    model.says = lambda one: models.written(one, 503, b"") if len(model.asked) > 2 else models.take_notes(one)
+    with pytest.raises(Unavailable):
+        talk.learn()
+    paid = model.questions[:2]
+    model.reset()
+    assert (talk.learn().cut, known()) == ([], ["I like tea.", "My cat is old."])
+    assert "".join(json.loads(question)["text"] for question in paid + model.questions) == text
+
+
+def test_a_translation_is_cited_by_the_message_that_the_model_names(chat, known, model):
+    talk = chat("monday", "我对花生过敏。", "你养猫吗")
+    answer_with(model, [{"text": "Allergic to peanuts.", "event": 0}, {"text": "Has a cat.", "event": 1}])
+    learned = talk.learn()
+    assert (learned.added[0].sources, learned.dropped) == ([talk.messages()[0].id], [("Has a cat.", "unsupported")])
+    assert known() == ["Allergic to peanuts."]
+
+
+def test_what_was_dropped_as_unsupported_can_be_tried_again(chat, known, model):
+    talk = chat("monday", "I like tea. 我住在杭州。")
+    answer_with(model, ["Likes tea.", "Lives in Hangzhou."])
+    assert (talk.learn().failed, talk.learn().messages) == ([talk.messages()[0].id], 0)
+    answer_with(model, ["Likes tea.", "住在杭州。"])
+    assert (talk.learn(failed=True).failed, talk.learn(failed=True).messages) == ([], 0)
+    assert known() == ["Likes tea.", "住在杭州。"]
+
+
+def test_no_sentence_about_a_person_who_was_forgotten_meanwhile_is_sent(chat, memory, model, user, monkeypatch):
+    sent = []
+
+    def record(self, ctx, identifier, command, *rest, make=EnvelopeFactory.make_envelope):
+        sent.append(command.model_dump_json())
+        return make(self, ctx, identifier, command, *rest)
+
+    chat("sunday", "I like tea.").learn()
+    talk = chat("monday", "I have gout.")
+    monkeypatch.setattr(EnvelopeFactory, "make_envelope", record)
+    model.once(lambda: memory.forget(user=user))
+    assert (talk.learn().added, len(model.asked)) == ([], 2)
+    assert sent
+    assert "gout" not in "".join(sent)
+
+
+def test_erasing_and_restarting_gives_no_tokens_back(tmp_path, model):
+    with open_memory(tmp_path, model, learn_tokens=models.TOKENS) as memory:
+        memory.conversation("monday", user="ann").add("user", "I like tea.")
+        memory.conversation("monday", user="ann").learn()
+        memory.forget(user="ann")
+    with open_memory(tmp_path, model, learn_tokens=models.TOKENS) as memory:
+        memory.conversation("friday", user="ann").add("user", "I like rum.")
+        with pytest.raises(MnemologError, match="MNEMOLOG_LEARN_TOKENS"):
+            memory.conversation("friday", user="ann").learn()
+    assert len(model.asked) == 1
+
+
+def test_the_worker_learns_again_what_went_with_an_answer(tmp_path, model):
+    with open_memory(tmp_path, model, learn_after=1) as memory:
+        talk = memory.conversation("monday", user="ann")
+        _, answer = talk.add_many([{"role": "user", "text": "I have gout."}, {"role": "assistant", "text": "Oh."}])
+        until(lambda: bool(memory.list()))
+        talk.delete_message(answer.id)
+        until(lambda: bool(memory.list()))
+
+
+def test_the_shell_estimates_first_and_goes_through_all_chats(tmp_path, model, monkeypatch, capsys):
+    with open_memory(tmp_path, model) as memory:
+        for user, name, year in [("ann", "Rome", 2026), ("ann", "Oslo", 2020), ("bob", "Bern", 2021)]:
+            memory.conversation(name, user=user).add("user", f"I live in {name}.", created=f"{year}-01-01T00:00Z")
+    for name, value in {"MODEL": "hashing", "EXTRACT_URL": model.url, "EXTRACT_MODEL": "small"}.items():
+        monkeypatch.setenv(f"MNEMOLOG_{name}", value)
+    command = ["learn", "--data", str(tmp_path)]
+    assert (main([*command, "--dry-run"]), model.asked) == (0, [])
+    assert capsys.readouterr().out.startswith("To read: 3 messages in 3 conversations, for about ")
+    assert main([*command, "--json"]) == 0
+    printed = capsys.readouterr()
+    assert json.loads(printed.out)["added"] == 3
+    assert printed.err.index("To read") < printed.err.index("3 of 3")
+    assert (main(command), capsys.readouterr().out) == (0, "There are no unread messages.\n")
+    assert main([*command, "--conversation", "Paris"]) != 0
+
+
+SUBJECTS = ("I live in", "I work at", "My cat is")
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 8))])
+def test_whatever_happens_the_latest_statements_that_stand_are_known(tmp_path, model, seed):
+    """Chats come in any order and are edited, while the endpoint has outages and refuses some texts."""
+    dice = random.Random(seed)
+    state = {"away": False}
+
+    def answer(request):
+        refused = state["away"] or "flagged" in model.questions[-1]
+        models.written(request, 403, b"{}") if refused else models.take_notes(request)
+
+    model.says = answer
+    with open_memory(tmp_path, model) as memory:
+        talks = [memory.conversation(str(year), user="ann") for year in range(2020, 2024)]
+        for step in range(40):
+            talk = dice.choice(talks)
+            created = f"{talk.name}-01-01T00:{step:02}Z"
+            state["away"] = dice.random() < 0.2
+            match dice.choice(["say", "say", "say", "flag", "delete", "undo"]):
+                case "say":
+                    talk.add(
+                        "user", f"{dice.choice(SUBJECTS)} {dice.choice(['Ulm', 'Rome', 'Bern'])}.", created=created
+                    )
+                    talk.add("assistant", "Fine", created=created)
+                    with contextlib.suppress(Unavailable):
+                        talk.learn()
+                case "flag":
+                    talk.add(dice.choice(["user", "assistant"]), "flagged", created=created)
+                case "delete" if messages := talk.messages():
+                    talk.delete_message(dice.choice(messages).id)
+                case "undo" if messages := talk.messages():
+                    memory.undo(conversation=talk.name, user="ann", until=dice.choice(messages).created).apply()
+        state["away"] = False
+        for talk in dice.sample(talks, len(talks)):
+            talk.learn()
+        standing = [message.text for talk in talks for message in talk.messages() if not message.withdrawn]
+        latest = {subject: text for text in standing for subject in SUBJECTS if text.startswith(subject)}
+        assert sorted(entry.text for entry in memory.list()) == sorted(f"Noted: {text}" for text in latest.values())
+    assert main(["audit", "verify", "--data", str(tmp_path)]) == 0

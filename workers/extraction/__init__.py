@@ -1,1 +1,0 @@
-"""Memories out of sessions: a language model reads what was said, where the operator has named one."""
