@@ -51,6 +51,7 @@ nav:
       - Deploying: deploying.md
       - Operations: operations.md
       - Backup: backup.md
+      - Repair: repair.md
       - Identity providers: identity.md
       - Security: security.md
   - Reference:

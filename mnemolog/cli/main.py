@@ -43,6 +43,7 @@ _COMMANDS = {
     "tokens": "API tokens for programs and people",
     "backup": "copy a data folder, also while its server runs; on Kafka, export the log instead",
     "restore": "create a data folder from a backup, without what was erased since",
+    "repair": "copy all that is readable in a damaged data folder into a new one, and say what is lost",
     "demo": "watch a chat that remembers, both SDKs, a kill -9 and an erasure",
     "clients": "OAuth2 clients, for SAP's SDK and others",
     "keys": "keys that sign commands on Kafka",
@@ -164,6 +165,8 @@ def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
 def _load_settings(options: argparse.Namespace) -> Settings:
     given = {name: getattr(options, name, None) for name in _SETTINGS}
     options.named = read_named(given, getattr(options, "config", None))
+    if options.command_name == "repair":  # the folder's own settings may be what is damaged
+        return check_settings(options.named)
     return apply_kept(check_settings(options.named), except_for=options.named)
 
 

@@ -32,7 +32,7 @@ from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.kept import KEPT_FILE, read_kept
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.version import read_version
-from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.log.sqlite_packing import REMEDY
 
 FORMAT = "mnemolog/backup/1"
 DATABASE, ERASURES, MANIFEST = "mnemolog.db", "erasures.jsonl", "manifest.json"
@@ -95,7 +95,7 @@ def _move_into_place(work: Path, target: Path) -> None:
 
 def _write_backup(source: Folder, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int]:
     database = folder / DATABASE
-    created = _copy(source.database, database, on_progress)
+    created = _copy(source, database, on_progress)
     with suppress(FileNotFoundError):
         shutil.copyfile(source.path / KEPT_FILE, folder / KEPT_FILE)
     kept = {name: entry.value for name, entry in read_kept(folder).items()}
@@ -111,9 +111,9 @@ def _write_backup(source: Folder, folder: Path, on_progress: OnProgress) -> tupl
     return manifest, erasures
 
 
-def _copy(source: Path, target: Path, on_progress: OnProgress) -> str:
+def _copy(source: Folder, target: Path, on_progress: OnProgress) -> str:
     """Copy the database as it is at one moment, and return the time. Raises Corrupt if the copy is damaged."""
-    with closing(connect(source, durable=False)) as database, closing(sqlite3.connect(target)) as copy:
+    with closing(source.connection()) as database, closing(sqlite3.connect(target)) as copy:
         database.execute("BEGIN")
         database.execute("SELECT count(*) FROM sqlite_master").fetchone()  # the first read fixes the moment
         created = to_text(now())
@@ -125,7 +125,7 @@ def _copy(source: Path, target: Path, on_progress: OnProgress) -> str:
         database.execute("COMMIT")
         (said,) = copy.execute("PRAGMA quick_check(1)").fetchone()
         if said != "ok":
-            message = f"the database file {source} is damaged: {said}; restore the last good backup"
+            message = f"the database file {source.database} is damaged ({said.splitlines()[-1]}); {REMEDY}"
             raise Corrupt(message)
     return created
 

@@ -1,0 +1,106 @@
+"""`mnemolog repair`: copy all that is readable in a damaged data folder into a new one."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from collections.abc import Iterator
+from dataclasses import asdict
+from pathlib import Path
+
+from mnemolog.cli.terminal.options import add_common_options, add_json_option
+from mnemolog.domain.values.streams import SINGLETONS, kind_of, own_id, tenant_of
+from mnemolog.runtime.process.progress_bar import ProgressBar
+from mnemolog.runtime.repair.folder import RepairReport, repair_folder
+from mnemolog.runtime.repair.mending import StreamLoss
+from mnemolog.runtime.settings.settings import Settings
+
+_NOUNS = {
+    "group": "conversation",
+    "owner": "erasure",
+    "person": "hold or erasure of a person",
+    "policy": "the retention policy",
+    "access": "the credentials",
+    "budget": "the count of learning's tokens",
+}
+_OUTCOMES = {
+    "recovered": "recovered from the views: {thing}, whose history lacks {facts}",
+    "incomplete": "partly lost: {thing}, which lacks what {facts} added or changed",
+    "lost": "lost: {thing}, with {facts}",
+    "erased": "partly lost: {thing}, {facts}; an erasure among them stands, but is missing from new lists of erasures",
+}
+_CREDENTIALS = "those that cannot be shown to be valid are gone or revoked; check them with `tokens list`"
+_FILES = {
+    "token.key": "a new key is made; clients fetch new access tokens, and receipts get another signature",
+    "tenant.sha256": "if the folder has several tenants, name yours with tenant= or --tenant",
+    "settings.json": "name the grace and retention settings again when you first open the new folder",
+}
+
+
+def add_repair(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog repair`."""
+    parser.add_argument("to", metavar="TO", type=Path, help="a new folder; the one named by --data is not changed")
+    add_common_options(parser)
+    add_json_option(parser, "the report as JSON")
+    parser.set_defaults(run=repair)
+
+
+def repair(settings: Settings, options: argparse.Namespace) -> int:
+    """Repair a data folder; return 0 if the new one was made, whatever was lost."""
+    with ProgressBar() as bar:
+        report = repair_folder(settings, options.to, bar.update)
+    if options.json:
+        sys.stdout.write(json.dumps(asdict(report), indent=2) + "\n")
+        return 0
+    lines = [
+        *_describe_damage(report),
+        *(list(_describe_losses(report)) or ["nothing is lost"]),
+        f"{report.facts:,} facts are in {options.to}; {settings.data} is unchanged",
+        "use the new folder in its place, then delete the old one: later erasures do not reach it",
+    ]
+    sys.stdout.write("".join(f"{line}\n" for line in lines))
+    return 0
+
+
+def _describe_damage(report: RepairReport) -> Iterator[str]:
+    for table in sorted(set(report.damaged_pages.values())):
+        pages = [number for number, name in report.damaged_pages.items() if name == table]
+        yield f"damaged: {_format_numbers('page', pages)} of mnemolog.db, in {table}"
+    if report.damaged_frames:
+        yield f"damaged: {report.damaged_frames:,} of the frames in mnemolog.db-wal"
+    if report.replayed_facts:
+        yield f"recovered from their commands: {report.replayed_facts:,} of the facts"
+
+
+def _describe_losses(report: RepairReport) -> Iterator[str]:
+    for name in report.damaged_files:
+        yield f"lost: {name}; {_FILES[name]}"
+    yield from map(_describe_stream, report.streams)
+    if report.unnamed_facts:
+        yield f"lost: {report.unnamed_facts:,} more of the facts, of which nothing says what they were about"
+    if report.end_unknown:
+        yield "perhaps lost: the newest writes, deletions among them; give `erasures apply` your newest list"
+    if report.lost_usage_records:
+        yield f"lost: {report.lost_usage_records:,} of the records in the usage log"
+    if report.streams or report.unnamed_facts:
+        yield "heads that were signed before the damage no longer match the log"
+
+
+def _describe_stream(loss: StreamLoss) -> str:
+    kind = kind_of(loss.stream)
+    thing = _NOUNS[kind] if kind in SINGLETONS else f"{_NOUNS.get(kind, kind)} {own_id(loss.stream)}"
+    facts = _format_numbers("fact", loss.versions) if loss.versions else "some facts"
+    line = _OUTCOMES[loss.outcome].format(thing=f"{thing} of tenant {tenant_of(loss.stream)}", facts=facts)
+    return f"{line}; {_CREDENTIALS}" if kind == "access" else line
+
+
+def _format_numbers(noun: str, numbers: list[int]) -> str:
+    """Return sorted numbers like `pages 3, 7-9`."""
+    runs: list[list[int]] = []
+    for number in numbers:
+        if runs and runs[-1][-1] == number - 1:
+            runs[-1][1:] = [number]
+        else:
+            runs.append([number])
+    return f"{noun}{'s' if len(numbers) > 1 else ''} " + ", ".join("-".join(map(str, run)) for run in runs)

@@ -1,0 +1,254 @@
+"""Read the records of a damaged SQLite database from its bytes (https://sqlite.org/fileformat.html).
+
+SQLite itself stops at the first damaged page, and writes to the folder even to read. Its recovery extension is not part
+of Python. This reader only follows each page's list of cells and skips free pages, so it never sees a deleted row.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, BinaryIO, NamedTuple
+
+_MAGIC = b"SQLite format 3\0"
+_DEFAULT_PAGE_BYTES = 4_096
+_PAGE_SIZES = {1 << power for power in range(9, 16)}
+_FILE_HEADER_BYTES, _WAL_HEADER_BYTES, _FRAME_HEADER_BYTES = 100, 32, 24
+_BIG_ENDIAN_WAL = b"\x37\x7f\x06\x83"
+_INDEX_INTERIOR, _TABLE_INTERIOR, _INDEX_LEAF, _TABLE_LEAF = 2, 5, 10, 13
+_INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}
+_CONSTANTS = {0: None, 8: 0, 9: 1}
+_FIRST_BLOB_TYPE = 12
+_MORE_BYTES = 0x80
+_UNREADABLE = (ValueError, IndexError, struct.error)
+SCHEMA = "sqlite_master"
+
+
+class Record(NamedTuple):
+    """A row of a table with its row number, or with None an entry of an index or of a table without row numbers."""
+
+    rowid: int | None
+    values: tuple[Any, ...]
+
+
+@dataclass(slots=True)
+class FileDamage:
+    """The unreadable pages with their tables, and how many frames of the write-ahead log are damaged."""
+
+    pages: dict[int, str] = field(default_factory=dict)
+    frames: int = 0
+
+
+class PageFile:
+    """The pages of a database, each in the newest version that its write-ahead log has committed."""
+
+    def __init__(self, database: BinaryIO, log: BinaryIO) -> None:
+        self._database = database
+        self._log = log
+        self.damage = FileDamage()
+        header = _read_at(database, 0, _FILE_HEADER_BYTES)
+        size = int.from_bytes(header[16:18])
+        self.page_bytes = size if header.startswith(_MAGIC) and size in _PAGE_SIZES else _DEFAULT_PAGE_BYTES
+        self.page_count = -(-database.seek(0, 2) // self.page_bytes)
+        self._frames: dict[int, int | None] = {}
+        self._index_log()
+
+    def read(self, number: int) -> bytes:
+        """Return a page. Raises ValueError if it is missing."""
+        page = b""
+        if number in self._frames:
+            if (start := self._frames[number]) is not None:
+                page = _read_at(self._log, start, self.page_bytes)
+        elif 0 < number <= self.page_count:
+            page = _read_at(self._database, (number - 1) * self.page_bytes, self.page_bytes)
+        if len(page) != self.page_bytes:
+            message = f"page {number} is missing"
+            raise ValueError(message)
+        return page
+
+    def _index_log(self) -> None:
+        """Find the committed frames. SQLite drops all after a damaged one; here only that frame's page is lost."""
+        header = _read_at(self._log, 0, _WAL_HEADER_BYTES).ljust(_WAL_HEADER_BYTES, b"\0")
+        order = ">" if header.startswith(_BIG_ENDIAN_WAL) else "<"
+        salts, before = header[16:24], header[24:]
+        frame_bytes, end = _FRAME_HEADER_BYTES + self.page_bytes, self._log.seek(0, 2)
+        starts = range(_WAL_HEADER_BYTES, end - frame_bytes + 1, frame_bytes)
+        if starts and _compute_checksum(header[:24], bytes(8), order) != before:
+            heads = (_read_at(self._log, start + 8, 8) for start in starts)
+            salts = next((candidate for candidate in heads if any(candidate)), salts)
+            self.damage.frames += 1
+        pending: dict[int, int | None] = {}
+        damaged, follows_gap = 0, self.damage.frames > 0
+        for start in starts:
+            frame = _read_at(self._log, start, frame_bytes).ljust(frame_bytes, b"\0")
+            number, pages_after_commit = struct.unpack_from(">II", frame)
+            if frame[8:16] != salts:  # left from before the log restarted, unless a commit follows
+                damaged, follows_gap = damaged + 1, True
+                continue
+            intact = follows_gap or _compute_checksum(frame[:8] + frame[24:], before, order) == frame[16:24]
+            before, follows_gap = frame[16:24], False
+            pending[number] = start + _FRAME_HEADER_BYTES if intact else None
+            damaged += not intact
+            if pages_after_commit:
+                self._frames |= pending
+                self.page_count = pages_after_commit
+                self.damage.frames += damaged
+                pending, damaged = {}, 0
+
+
+class RecordReader:
+    """Reads every tree of a database, and then the pages that damage has cut off from their trees."""
+
+    def __init__(self, file: PageFile) -> None:
+        self._file = file
+        self._visited: set[int] = set()
+
+    def read(self, tables: Collection[str]) -> Iterator[Record]:
+        """Yield the records of these tables and indexes, and those of pages whose table is not known any more."""
+        schema = list(self._read_tree(1, SCHEMA, wanted=True))
+        for record in schema:
+            match record.values:
+                case (str(), str() as name, str(), int() as root, _) if root:
+                    yield from self._read_tree(root, name, wanted=name in tables)
+        if self._file.damage.pages or self._file.damage.frames:
+            self._skip_free_pages()
+            for number in range(2, self._file.page_count + 1):
+                if number not in self._visited:
+                    yield from self._read_stray_page(number)
+
+    def _read_tree(self, root: int, name: str, *, wanted: bool) -> Iterator[Record]:
+        waiting = [root]
+        while waiting:
+            number = waiting.pop()
+            if number in self._visited:
+                self._file.damage.pages.setdefault(number, name)
+                continue
+            self._visited.add(number)
+            try:
+                page = _TreePage(self._file, number)
+                waiting += reversed(page.list_children())
+            except _UNREADABLE:
+                self._file.damage.pages[number] = name
+                self._visited.discard(number)
+                continue
+            for record in page.read_records() if wanted else ():
+                if record is None:
+                    self._file.damage.pages[number] = name
+                else:
+                    yield record
+
+    def _read_stray_page(self, number: int) -> Iterator[Record]:
+        with suppress(*_UNREADABLE):
+            yield from filter(None, _TreePage(self._file, number).read_records())
+
+    def _skip_free_pages(self) -> None:
+        with suppress(*_UNREADABLE):
+            header = self._file.read(1)
+            trunk = int.from_bytes(header[32:36]) if header.startswith(_MAGIC) else 0
+            while trunk and trunk not in self._visited:
+                page = self._file.read(trunk)
+                following, count = struct.unpack_from(">II", page)
+                self._visited.update((trunk, *struct.unpack_from(f">{count}I", page, 8)))
+                trunk = following
+
+
+class _TreePage:
+    """A page of a b-tree. Raises ValueError or struct.error if it is none."""
+
+    def __init__(self, file: PageFile, number: int) -> None:
+        self._file = file
+        self._page = file.read(number)
+        self._header = _FILE_HEADER_BYTES if number == 1 else 0
+        self._kind, count = struct.unpack_from(">BxxH", self._page, self._header)
+        if self._kind not in {_INDEX_INTERIOR, _TABLE_INTERIOR, _INDEX_LEAF, _TABLE_LEAF}:
+            message = f"page {number} is not part of a tree"
+            raise ValueError(message)
+        self._is_leaf = self._kind in {_INDEX_LEAF, _TABLE_LEAF}
+        self._cells = struct.unpack_from(f">{count}H", self._page, self._header + (8 if self._is_leaf else 12))
+
+    def list_children(self) -> list[int]:
+        if self._is_leaf:
+            return []
+        return [struct.unpack_from(">I", self._page, start)[0] for start in (*self._cells, self._header + 8)]
+
+    def read_records(self) -> Iterator[Record | None]:
+        """Yield each cell's record, or None for a damaged cell."""
+        for start in self._cells if self._kind != _TABLE_INTERIOR else ():
+            try:
+                yield self._read_cell(start if self._is_leaf else start + 4)
+            except _UNREADABLE:
+                yield None
+
+    def _read_cell(self, start: int) -> Record:
+        size, start = _read_varint(self._page, start)
+        rowid, usable = None, len(self._page)
+        most_here = (usable - 12) * 64 // 255 - 23
+        if self._kind == _TABLE_LEAF:
+            rowid, start = _read_varint(self._page, start)
+            most_here = usable - 35
+        if size <= most_here:
+            return Record(rowid, _parse_values(self._page[start : start + size]))
+        least_here = (usable - 12) * 32 // 255 - 23
+        here = least_here + (size - least_here) % (usable - 4)
+        here = here if here <= most_here else least_here
+        payload = bytearray(self._page[start : start + here])
+        (following,) = struct.unpack_from(">I", self._page, start + here)
+        seen: set[int] = set()
+        while len(payload) < size and following not in seen:
+            seen.add(following)
+            overflow = self._file.read(following)
+            following = int.from_bytes(overflow[:4])
+            payload += overflow[4:]
+        return Record(rowid, _parse_values(bytes(payload[:size])))
+
+
+def _parse_values(payload: bytes) -> tuple[Any, ...]:
+    header_end, position = _read_varint(payload, 0)
+    values: list[Any] = []
+    start = header_end
+    while position < header_end:
+        kind, position = _read_varint(payload, position)
+        if kind in _CONSTANTS:
+            values.append(_CONSTANTS[kind])
+            continue
+        length = _INTEGER_BYTES.get(kind, 8) if kind < _FIRST_BLOB_TYPE else (kind - _FIRST_BLOB_TYPE) // 2
+        raw = payload[start : start + length]
+        start += length
+        if kind < _FIRST_BLOB_TYPE:  # no table of ours has fractions
+            values.append(int.from_bytes(raw, signed=True))
+        else:
+            values.append(raw.decode() if kind % 2 else raw)
+    if start != len(payload):
+        message = "the values do not fill their record"
+        raise ValueError(message)
+    return tuple(values)
+
+
+def _read_varint(data: bytes, start: int) -> tuple[int, int]:
+    """Return a number, and where it ends. None of ours needs the ninth byte."""
+    number = 0
+    for position in range(start, start + 8):
+        number = number << 7 | data[position] & 0x7F
+        if data[position] < _MORE_BYTES:
+            return number, position + 1
+    message = "a number is too long"
+    raise ValueError(message)
+
+
+def _compute_checksum(data: bytes, before: bytes, order: str) -> bytes:
+    first, second = struct.unpack(">II", before)
+    for even, odd in struct.iter_unpack(f"{order}II", data):
+        first = (first + even + second) & 0xFFFF_FFFF
+        second = (second + odd + first) & 0xFFFF_FFFF
+    return struct.pack(">II", first, second)
+
+
+def _read_at(file: BinaryIO, start: int, size: int) -> bytes:
+    """Return bytes of a file; none if the disk cannot read them."""
+    try:
+        file.seek(start)
+        return file.read(size)
+    except OSError:
+        return b""

@@ -1,0 +1,206 @@
+"""Make facts from the rows of the views, to stand in for lost ones. These functions are pure.
+
+A row has the present state of a thing, so a stand-in brings that back, but not the lost steps of its history.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+from mnemolog.domain.aggregates import access, budget, memory, message, person, policy, session, space
+from mnemolog.domain.aggregates.state import Draft
+from mnemolog.domain.erasure.owner import OwnerErased
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.rules import Rules, count_tokens
+from mnemolog.domain.values.schema import Payload
+from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
+from mnemolog.domain.values.times import clamp_time, to_text
+from mnemolog.domain.values.view_ops import Drop, Put
+from mnemolog.projections.projector import project
+from mnemolog.projections.views import keys
+
+Row = Mapping[str, Any]
+Rows = Mapping[str, Row]
+_OPENING = (
+    memory.MemoryAdded,
+    message.MessageAdded,
+    space.SpaceCreated,
+    session.SessionCreated,
+    session.EventAppended,
+    person.PersonHeld,
+    person.PersonErasing,
+    OwnerErased,
+)
+_DELETIONS = {"memory": memory.MemoryDeleted, "session": session.SessionDeleted, "space": space.SpaceDeleted}
+_REVOCATIONS = {"token": access.TokenRevoked, "client": access.ClientRevoked, "key": access.KeyRevoked}
+
+
+class Opening(NamedTuple):
+    """The fact that creates a thing. Some rows remember its `ordinal` and packed `source`."""
+
+    draft: Draft
+    time: int
+    ordinal: int | None
+    source: int | None
+
+
+def list_opened(facts: Iterable[Fact]) -> dict[str, int]:
+    """Return the subjects that these facts create, each with its time."""
+    return {fact.subject: fact.time for fact in facts if isinstance(fact.payload, _OPENING)}
+
+
+def make_openings(stream: str, opened: Mapping[str, int], rows: Rows) -> list[Opening]:
+    """Return the openings of a stream's things that have a row, but are not among the `opened` subjects."""
+    openings = []
+    for key, row in rows.items():
+        subject = find_subject(stream, key)
+        if subject is not None and subject not in opened and (payload := _make_opening(stream, subject, row)):
+            draft = Draft(stream, subject, payload)
+            time = row.get("created") or rows.get(_name_hidden_row(stream), {}).get("since", 0)
+            openings.append(Opening(draft, time, row.get("ordinal"), row.get("source")))
+    return _order_events(stream, openings, opened) if kind_of(stream) == "session" else openings
+
+
+def _order_events(stream: str, openings: list[Opening], opened: Mapping[str, int]) -> list[Opening]:
+    """An updated event's row has the time of the update, but the event must be appended before the next one."""
+    times = {**opened, **{opening.draft.subject: opening.time for opening in openings}}
+    order = sorted(times, key=lambda subject: -1 if subject == own_id(stream) else session.sequence_of(subject))
+    late, earliest_after = set(), None
+    for subject in reversed(order):
+        if earliest_after is not None and times[subject] >= earliest_after and subject not in opened:
+            late.add(subject)
+        else:
+            earliest_after = times[subject]
+    for before, subject in pairwise(order):
+        if subject in late:
+            times[subject] = times[before] + 1
+    return [opening._replace(time=times[opening.draft.subject]) for opening in openings]
+
+
+def find_subject(stream: str, key: str) -> str | None:
+    """Return the subject of the facts that create a row of a stream; None for rows that only accompany others."""
+    kind, identifier = key.split("/")[-2:]
+    if kind in {"message", "event"}:
+        return f"{kind}/{identifier}"
+    return identifier if key == stream and kind != "group" else None
+
+
+def _make_opening(stream: str, subject: str, row: Row) -> Payload | None:
+    match kind_of(stream):
+        case "memory" if "content" in row:
+            fields = {"created": _format_time(row.get("known")), "expires": _format_time(row.get("expires"))}
+            return _make(memory.MemoryAdded, {**row, **fields, "metadata": _parse_metadata(row)})
+        case "group" if "content" in row:
+            fields = {"created": _format_time(row.get("said")), "metadata": _parse_metadata(row)}
+            return _make(message.MessageAdded, {**row, **fields})
+        case "session" if subject != own_id(stream):
+            if row.get("body") is None:
+                return None
+            return _make(session.EventAppended, {**row, "tokens": _count_event_tokens(row)})
+        case "person":
+            return _make(person.PersonHeld if row["what"] == "hold" else person.PersonErasing, row)
+        case kind:
+            creation = {"session": session.SessionCreated, "space": space.SpaceCreated, "owner": OwnerErased}.get(kind)
+            return _make(creation, row) if creation else None
+
+
+def make_changes(stream: str, facts: Iterable[Fact], rows: Rows) -> Iterator[Draft]:
+    """Yield the facts after which a stream gives these rows. A credential without a row is revoked."""
+    projected, kind = _project_rows(facts), kind_of(stream)
+    for key, present in projected.items():
+        row_kind, identifier = key.split("/")[-2:]
+        subject = find_subject(stream, key) or own_id(stream)
+        if key in rows:
+            for payload in _compare_rows(row_kind, present, rows[key]):
+                yield Draft(stream, subject, payload)
+        elif row_kind in _REVOCATIONS:
+            yield Draft(stream, subject, _make(_REVOCATIONS[row_kind], {row_kind: identifier}))
+    if kind == "policy" and not projected and rows:
+        yield Draft(stream, kind, _make(policy.RetentionSet, rows[keys.policy(tenant_of(stream))]))
+    if kind == "budget" and (spent := rows.get(key := keys.budget(tenant_of(stream)))) and spent != projected.get(key):
+        yield Draft(stream, kind, _make(budget.TokensSpent, {**spent, "tokens": 0}))
+    if kind in _DELETIONS and stream in projected and _name_hidden_row(stream) in rows:
+        yield Draft(stream, own_id(stream), _DELETIONS[kind]())
+
+
+def _compare_rows(kind: str, present: Row, wanted: Row) -> Iterator[Payload]:
+    def select_changed(payload: type[Payload]) -> dict[str, Any]:
+        names = (name for name in payload.model_fields if (present.get(name) or None) != (wanted.get(name) or None))
+        return {name: wanted.get(name) for name in names}
+
+    match kind:
+        case "memory":
+            yield from _compare_memories(present, wanted)
+        case "message":
+            if select_changed(message.MessageRead) or ("piece" in wanted and "piece" not in present):
+                yield _make(message.MessageRead, wanted)
+            if bool(present.get("withdrawn")) != bool(wanted.get("withdrawn")):
+                change = message.MessageWithdrawn if wanted.get("withdrawn") else message.MessageReinstated
+                yield change(undo=wanted.get("undo") or "")
+        case "event" if wanted.get("deleted"):
+            yield from [] if present.get("deleted") else [session.EventDeleted()]
+        case "event" if changed := select_changed(session.EventUpdated):
+            yield session.EventUpdated(
+                **changed, **({"tokens": _count_event_tokens(wanted)} if "body" in changed else {})
+            )
+        case "session" if changed := select_changed(session.SessionUpdated):
+            yield session.SessionUpdated(**{**changed, "version": wanted["version"]})
+        case "space" if changed := select_changed(space.SpaceUpdated):
+            yield space.SpaceUpdated(**changed)
+        case "policy" if any(present.get(name) != wanted.get(name) for name in policy.RetentionSet.model_fields):
+            yield policy.RetentionSet(**{name: wanted.get(name) for name in policy.RetentionSet.model_fields})
+
+
+def _compare_memories(present: Row, wanted: Row) -> Iterator[Payload]:
+    expires = _format_time(wanted.get("expires"))
+    values = {
+        "content": wanted["content"],
+        "metadata": _parse_metadata(wanted),
+        "expires": expires,
+        "pinned": bool(wanted.get("pinned")),
+    }
+    changed = {
+        name: value for name, value in values.items() if (present.get(name) or None) != (wanted.get(name) or None)
+    }
+    moved = any(present.get(name) != wanted.get(name) for name in ("retired", "successor"))
+    if moved and not wanted.get("retired"):
+        yield memory.MemoryRestored(expires=expires, kept=bool(wanted.get("kept")))
+    if changed:
+        yield memory.MemoryUpdated(**changed)
+    if moved and wanted.get("retired"):
+        yield memory.MemoryRetired(why=wanted["retired"], by=wanted.get("successor"))
+
+
+def _project_rows(facts: Iterable[Fact]) -> dict[str, dict[str, Any]]:
+    rows: dict[str, dict[str, Any]] = {}
+    for fact in facts:
+        for change in project(fact):
+            if isinstance(change, Put):
+                rows.setdefault(change.key, {}).update(change.fields)
+            elif isinstance(change, Drop):
+                rows.pop(change.key, None)
+    return rows
+
+
+def _make(kind: type[Payload], row: Row) -> Payload:
+    """Return a fact with the fields that a row has under the same names."""
+    return kind.model_validate({name: row[name] for name in kind.model_fields if row.get(name) is not None})
+
+
+def _name_hidden_row(stream: str) -> str:
+    return keys.hidden_key(tenant_of(stream), kind_of(stream), own_id(stream))
+
+
+def _count_event_tokens(row: Row) -> int:
+    return count_tokens(str(row["body"].get("content", "")), Rules.tokens)
+
+
+def _parse_metadata(row: Row) -> Any:
+    return None if row.get("metadata") is None else json.loads(row["metadata"])
+
+
+def _format_time(time: int | None) -> str | None:
+    return None if time is None else to_text(clamp_time(time))

@@ -1,0 +1,216 @@
+"""What a user sees of a damaged folder: errors name `mnemolog repair`, and that saves what there is."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sqlite3
+import stat
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.cli.main import main
+from mnemolog.domain.values.errors import Corrupt
+
+pytestmark = pytest.mark.unit
+
+PAGE = 4_096
+NOTES = {f"Note {number}. " + "x" * 300 for number in range(30)}
+SECRET = "Bob's diagnosis"
+
+
+@pytest.fixture(scope="module")
+def originals(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with the data folders `closed` and `killed`; the second has its notes in the write-ahead log."""
+    base = tmp_path_factory.mktemp("originals")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("MNEMOLOG_MODEL", "hashing")
+        patch.setenv("MNEMOLOG_GRACE_DAYS", "365")
+        with Memory(base / "closed") as memory:
+            secret = memory.add(SECRET, user="bob")
+        with Memory(base / "closed") as memory, closing(sqlite3.connect(base / "closed/mnemolog.db")) as reader:
+            reader.execute("BEGIN")
+            reader.execute("SELECT count(*) FROM facts")  # keeps the write-ahead log from being checkpointed
+            memory.delete(secret.id)
+            for note in sorted(NOTES):
+                memory.add(note, user="ann")
+            memory.search("note", user="ann")
+            shutil.copytree(base / "closed", base / "killed", ignore=shutil.ignore_patterns("channel", "vectors"))
+    return base
+
+
+@pytest.fixture(autouse=True)
+def _folders(originals: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    shutil.copytree(originals, tmp_path, dirs_exist_ok=True)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+
+
+def read_files(folder: str) -> dict[Path, bytes]:
+    """Return every file below a folder."""
+    return {path: path.read_bytes() for path in Path(folder).rglob("*") if path.is_file()}
+
+
+def list_texts(folder: str) -> set[str]:
+    """Return the texts of all memories."""
+    with Memory(folder) as memory:
+        return {entry.text for entry in memory.list()}
+
+
+def execute(sql: str) -> list[object]:
+    """Read or change the closed folder's database with SQLite itself."""
+    with closing(sqlite3.connect("closed/mnemolog.db", isolation_level=None)) as database:
+        database.execute("PRAGMA secure_delete=ON")
+        return database.execute(sql).fetchall()
+
+
+def zero_pages(*marks: bytes) -> None:
+    """Overwrite the pages of the closed folder that have all these bytes."""
+    content = Path("closed/mnemolog.db").read_bytes()
+    pages = [content[start : start + PAGE] for start in range(0, len(content), PAGE)]
+    damaged = [bytes(PAGE) if all(mark in page for mark in marks) else page for page in pages]
+    assert damaged != pages
+    Path("closed/mnemolog.db").write_bytes(b"".join(damaged))
+
+
+@pytest.fixture
+def repair(capsys: pytest.CaptureFixture[str]) -> Callable[..., str]:
+    """Return a function that repairs a folder into `new`, checks what must always hold, and returns the report."""
+
+    def run(folder: str, *options: str) -> str:
+        before = read_files(folder)
+        capsys.readouterr()
+        assert main(["repair", "new", "--data", folder, *options]) == 0
+        report = capsys.readouterr().out
+        assert read_files(folder) == before
+        assert not any(SECRET.encode() in content for content in read_files("new").values())
+        assert "Note" not in report
+        assert main(["audit", "verify", "--data", "new"]) == 0
+        return report
+
+    return run
+
+
+@pytest.mark.parametrize("folder", ["closed", "killed"])
+def test_an_intact_folder_is_copied_with_its_key_and_settings(repair: Callable[..., str], folder: str) -> None:
+    """The killed one still has the erased text in a page that its write-ahead log replaces."""
+    assert (SECRET.encode() in Path(folder, "mnemolog.db").read_bytes()) == (folder == "killed")
+    assert "nothing is lost" in repair(folder)
+    assert stat.S_IMODE(Path("new").stat().st_mode) == 0o700
+    for name in ("token.key", "settings.json"):
+        assert Path("new", name).read_bytes() == Path(folder, name).read_bytes()
+    with Memory("new") as memory:
+        assert memory.search("Note 7.", user="ann")
+        memory.add("It goes on.", user="ann")
+    assert list_texts("new") == NOTES | {"It goes on."}
+    assert sorted(path.name for path in Path().iterdir()) == ["closed", "killed", "new"]
+
+
+def test_errors_name_the_repair_and_a_rebuild_keeps_the_views(capsys: pytest.CaptureFixture[str]) -> None:
+    """None of these commands ends in an exception."""
+    zero_pages(b"Note 15.", b'"salt"')
+    rows = execute("SELECT * FROM view_rows")
+    for command in (
+        "projections rebuild",
+        "projections rebuild --accept",
+        "audit export out",
+        "erasures list out.jsonl",
+        "backup out.tar",
+        "audit verify",
+    ):
+        assert main([*command.split(), "--data", "closed"]) == 1
+        assert "mnemolog repair" in capsys.readouterr().err
+    assert execute("SELECT * FROM view_rows") == rows
+
+
+def test_a_rebuild_does_not_replace_intact_views_from_an_altered_log(capsys: pytest.CaptureFixture[str]) -> None:
+    """The views may have the last good copy."""
+    execute("UPDATE facts SET value = CAST(replace(value, 'Note 15.', 'Nope 15.') AS BLOB)")
+    assert main(["projections", "rebuild", "--data", "closed"]) == 1
+    assert "mnemolog repair" in capsys.readouterr().err
+    assert list_texts("closed") == NOTES
+
+
+def test_an_upgrade_that_meets_damage_keeps_the_old_views(repair: Callable[..., str]) -> None:
+    """The repair can then still use them."""
+    execute("UPDATE view_meta SET value = '8' WHERE name = 'version'")
+    execute("UPDATE commands SET value = NULL")
+    zero_pages(b"Note 15.", b'"salt"')
+    with pytest.raises(Corrupt, match="mnemolog repair"):
+        Memory("closed")
+    assert "recovered from the views" in repair("closed")
+    assert list_texts("new") == NOTES
+
+
+def test_a_changed_byte_is_noticed_and_put_right(repair: Callable[..., str]) -> None:
+    """No page looks damaged, but the fact does not continue its chain."""
+    execute("UPDATE facts SET value = CAST(replace(value, 'Note 15.', 'Nope 15.') AS BLOB)")
+    report = json.loads(repair("closed", "--json"))
+    assert (report["replayed_facts"], report["streams"]) == (1, [])
+    assert list_texts("new") == NOTES
+
+
+def test_the_report_names_exactly_the_memories_that_are_gone(repair: Callable[..., str]) -> None:
+    """Every page with one of the texts is damaged: in the facts, the commands and the views."""
+    with Memory("closed") as memory:
+        texts = {entry.id: entry.text for entry in memory.list()}
+    zero_pages(b"Note 15.")
+    lines = [line for line in repair("closed").splitlines() if line.startswith("lost: memory")]
+    named = {text for identifier, text in texts.items() if any(identifier in line for line in lines)}
+    assert named
+    assert list_texts("new") == NOTES - named
+
+
+@pytest.mark.parametrize("find", [bytes.find, bytes.rfind], ids=["in the commands", "in the views"])
+def test_a_file_that_was_cut_short_gives_what_it_still_has(
+    repair: Callable[..., str], find: Callable[..., int]
+) -> None:
+    """SQLite refuses such a file altogether."""
+    database = Path("closed/mnemolog.db")
+    size = find(database.read_bytes(), b"Note 25.")
+    os.truncate(database, size)
+    whole_pages = database.read_bytes()[: size - size % PAGE]
+    repair("closed")
+    assert list_texts("new") >= {note for note in NOTES if note.encode() in whole_pages} != set()
+
+
+@pytest.mark.parametrize(
+    "start", [0, 32 + 3 * (24 + PAGE), 32 + 3 * (24 + PAGE) + 100], ids=["header", "frame", "page"]
+)
+def test_damage_in_the_write_ahead_log_does_not_cost_the_later_commits(repair: Callable[..., str], start: int) -> None:
+    """SQLite would drop them all, and with them the erasure."""
+    with Path("killed/mnemolog.db-wal").open("r+b") as log:
+        log.seek(start)
+        log.write(bytes(range(1, 33)))
+    assert "mnemolog.db-wal" in repair("killed")
+    assert list_texts("new") == NOTES
+
+
+@pytest.mark.parametrize("name", ["token.key", "settings.json", "tenant.sha256", "usage-erasures", "sequencing.lock"])
+def test_a_damaged_small_file_costs_no_memory(repair: Callable[..., str], name: str) -> None:
+    """Those that cannot be made again are named."""
+    Path("closed", name).write_bytes(b"\xff\x00noise")
+    assert (f"lost: {name}" in repair("closed")) == (name in {"token.key", "settings.json", "tenant.sha256"})
+    assert list_texts("new") == NOTES
+
+
+def test_what_cannot_be_repaired_is_refused_and_leaves_nothing(capsys: pytest.CaptureFixture[str]) -> None:
+    """A folder in use, a target that is taken or inside it, no folder, and a file of noise."""
+
+    def refuse(target: str, folder: str) -> str:
+        assert main(["repair", target, "--data", folder]) == 1
+        return capsys.readouterr().err
+
+    with Memory("closed"):
+        assert "is in use" in refuse("new", "closed")
+    assert "is there already" in refuse("killed", "closed")
+    assert "inside the damaged folder" in refuse("closed/new", "closed")
+    assert "there is no mnemolog.db" in refuse("new", "nowhere")
+    Path("closed/mnemolog.db").write_bytes(b"noise" * PAGE)
+    assert "restore the data folder from a backup" in refuse("new", "closed")
+    assert sorted(path.name for path in Path().iterdir()) == ["closed", "killed"]
