@@ -21,16 +21,16 @@ from mnemolog.domain.aggregates.memory import Owner
 from mnemolog.domain.aggregates.person import Extent
 from mnemolog.domain.erasure.owner import EraseOwner
 from mnemolog.domain.erasure.ranges import Erase, ThingTarget
-from mnemolog.domain.ports.queries import Filter
-from mnemolog.domain.ports.usage import Usage, UsageFilter, UsageScope
-from mnemolog.domain.values.ids import slot_in
+from mnemolog.domain.ports.queries import Filter, ThingKind
+from mnemolog.domain.ports.usage import Usage, UsageFilter, UsageRecord, UsageScope
+from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.schema import Id, Name
-from mnemolog.domain.values.streams import own_id
+from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.person_records import Records, before_edge
 from mnemolog.service.context import Context
 from mnemolog.service.errors import invalid_argument
-from mnemolog.service.holds import name_holders
+from mnemolog.service.holds import name_holders, select_held
 from mnemolog.service.models import NoArguments, RequestModel, ResultModel, Timestamp
 from mnemolog.service.ownership import delete_owned, normalize_id, require_owner
 from mnemolog.service.people_models import ErasureCounts
@@ -43,6 +43,8 @@ _POLL = 0.05
 _PROBE_EVERY = 20
 _QUIET_LOOKS = 40
 """A wait that ends within so many looks is not worth a report."""
+_Preview = tuple[dict[str, int], list[str]]
+"""The counts of a preview, and the people whose holds keep something."""
 
 
 class ErasureRequest(RequestModel):
@@ -55,7 +57,10 @@ class ErasureRequest(RequestModel):
 
 
 class ErasurePreview(ResultModel):
-    """What an erasure would take. Only the counts that apply to its kind are present."""
+    """What an erasure would take. Only the counts that apply to its kind are present.
+
+    What a legal hold keeps is not counted. `held` is present then, with those of the people that the caller may see.
+    """
 
     model_config = ConfigDict(json_schema_serialization_defaults_required=False)
     kind: str
@@ -65,6 +70,7 @@ class ErasurePreview(ResultModel):
     sessions: int = 0
     spaces: int = 0
     usage_logs: int = Field(default=0, serialization_alias="usageLogs")
+    held: list[str] = Field(default_factory=list)
 
 
 class Erasure(ResultModel):
@@ -100,23 +106,23 @@ class Erasures(UseCases):
     async def preview(self, ctx: Context, request: ErasureRequest) -> ErasurePreview:
         """Count what an erasure would take now."""
         _check_request(ctx, request)
-        queries, tenant, counts = self.ports.queries, ctx.tenant, dict[str, int]()
         match request.kind:
-            case "owner" | "tenant":
-                rows = Filter(request.agent, request.invoker, retired=None)
-                reads = UsageFilter(tenant, request.agent, request.invoker)
-                counts["memories"] = await queries.count_memories(tenant, rows)
-                counts["messages"] = await queries.count_messages(tenant, rows)
-                counts["spaces"] = await queries.count_spaces(tenant) if request.kind == "tenant" else 0
-                counts["usage_logs"] = await self.ports.use_usage_log(lambda usage: usage.count(reads))
+            case "tenant":
+                counts, holders = await self._count_tenant(ctx.tenant)
+            case "owner":
+                counts, holders = await self._count_owner(ctx.tenant, request.agent or "", request.invoker or "")
             case kind:
+                request = request.model_copy(update={"id": (request.id or "").lower()})  # as `erase` reads it
                 await require_owner(self.ports, ctx, kind, request.id or "")
-                counts[_PLURALS[kind]] = int(await queries.live(tenant, kind, request.id or ""))
-                if taken := await self.find_taken_along(tenant, request):
-                    counts["memories"] = counts.get("memories", 0) + len(taken)
-        stream, found = request.id and f"{request.kind}/{request.id}", sum(counts.values())
-        self.ports.record_usage(ctx, "count", found, agent=request.agent, invoker=request.invoker, stream=stream)
-        return ErasurePreview(kind=request.kind, as_of=to_text(self.ports.clock()), **counts)
+                counts, holders = await self._count_thing(ctx.tenant, kind, request)
+        stream = request.id and f"{request.kind}/{request.id}"
+        self.ports.record_usage(
+            ctx, "count", sum(counts.values()), agent=request.agent, invoker=request.invoker, stream=stream
+        )
+        held = {"held": [user for user in holders if ctx.principal.sees(user)]} if holders else {}
+        return ErasurePreview.model_validate(
+            {"kind": request.kind, "as_of": to_text(self.ports.clock()), **counts, **held}
+        )
 
     @use_case("person", "program", "eraser", erases=True)
     async def erase(self, ctx: Context, request: ErasureRequest, *, seconds: float = math.inf) -> Erasure:
@@ -169,6 +175,50 @@ class Erasures(UseCases):
                 await self.ports.people.edges.probe(ctx, [slot_in(min(waiting.values()))])
             await asyncio.sleep(_POLL)
             waiting = {key: one for key, one in waiting.items() if await finder.read_row(one, key)}
+
+    async def _count_tenant(self, tenant: str) -> _Preview:
+        queries = self.ports.queries
+        held = await self.ports.people.holds.find_records(tenant)
+        held_kinds = Counter(kind_of(row) for records in held.values() for row in records.rows)
+        spaces = {space for records in held.values() for space in (*records.spaces, *records.sessions.values())}
+        held_spaces = sum([await queries.live(tenant, "space", space) for space in spaces])
+        reads = await self.ports.use_usage_log(lambda usage: usage.records(UsageFilter(tenant, spared=frozenset(held))))
+        counts = {
+            "memories": await queries.count_memories(tenant, Filter(retired=None)) - held_kinds["memory"],
+            "messages": await queries.count_messages(tenant, Filter()) - (held_kinds.total() - held_kinds["memory"]),
+            "spaces": await queries.count_spaces(tenant) - held_spaces,
+            "usage_logs": sum(_anonymize_record(record) != record for record in reads),
+        }
+        holders = [user for user, records in held.items() if records.owners or records.spaces or records.sessions]
+        return {name: max(0, count) for name, count in counts.items()}, holders
+
+    async def _count_owner(self, tenant: str, agent: str, user: str) -> _Preview:
+        counts = dict.fromkeys(("memories", "messages", "spaces", "usage_logs"), 0)
+        owner = Records(owners={(agent, user): 0})
+        if holders := await self.ports.people.holds.find_holders(tenant, slot_of(tenant, agent, user), owner):
+            return counts, holders
+        rows = Filter(agent, user, retired=None)
+        counts["memories"] = await self.ports.queries.count_memories(tenant, rows)
+        counts["messages"] = await self.ports.queries.count_messages(tenant, rows)
+        counts["usage_logs"] = await self.ports.use_usage_log(lambda log: log.count(UsageFilter(tenant, agent, user)))
+        return counts, []
+
+    async def _count_thing(self, tenant: str, kind: ThingKind, request: ErasureRequest) -> _Preview:
+        queries = self.ports.queries
+        identifier = request.id or ""
+        if not await queries.live(tenant, kind, identifier):
+            return {_PLURALS[kind]: 0}, []
+        if kind in {"memory", "message"}:
+            row = await (queries.memory if kind == "memory" else queries.message)(tenant, identifier)
+            thing = Records(owners={} if row is None else {(row["agent"], row["invoker"]): 0})
+        else:
+            thing = Records(spaces={identifier}) if kind == "space" else Records(sessions={identifier: ""})
+        if holders := await self.ports.people.holds.find_holders(tenant, slot_in(identifier), thing):
+            return {_PLURALS[kind]: 0}, holders
+        counts = {_PLURALS[kind]: 1}
+        if taken := await self.find_taken_along(tenant, request):
+            counts["memories"] = counts.get("memories", 0) + len(taken)
+        return counts, []
 
     async def _erase_tenant(self, ctx: Context, deadline: float) -> Erasure:
         people, counts = self.ports.people, Counter(owners=0, spaces=0, hidden_before=0)
@@ -235,13 +285,15 @@ def _check_request(ctx: Context, request: ErasureRequest) -> None:
 
 def _take_held(part: Records, held: dict[str, Records]) -> Records:
     """Remove from a part what holds keep, and return that. No command is sent only to be refused."""
-    kept = Records()
-    kept.owners = {owner: part.owners.pop(owner) for owner in list(part.owners) if owner[1] in held}
-    for records in held.values():
-        kept.sessions |= {one: part.sessions.pop(one) for one in records.sessions.keys() & part.sessions.keys()}
-        kept.spaces |= part.spaces & {*records.spaces, *records.sessions.values()}
+    kept = select_held(part, held)
+    part.owners = {owner: below for owner, below in part.owners.items() if owner not in kept.owners}
+    part.sessions = {session: space for session, space in part.sessions.items() if session not in kept.sessions}
     part.spaces -= kept.spaces
     return kept
+
+
+def _anonymize_record(record: UsageRecord) -> UsageRecord:
+    return replace(record, scope=UsageScope(), queries=())
 
 
 async def _anonymize_usage(tenant: str, held: Sequence[str], usage: Usage) -> int:
@@ -249,5 +301,4 @@ async def _anonymize_usage(tenant: str, held: Sequence[str], usage: Usage) -> in
 
     So whoever may erase a tenant cannot erase the traces of reading it.
     """
-    wanted = UsageFilter(tenant, spared=frozenset(held))
-    return await usage.redact(lambda record: replace(record, scope=UsageScope(), queries=()), wanted)
+    return await usage.redact(_anonymize_record, UsageFilter(tenant, spared=frozenset(held)))

@@ -33,6 +33,17 @@ class Holds:
         users = sorted({note.user for note in await self.find(tenant)})
         return {user: await self._finder.find_person(tenant, user) for user in users}
 
+    async def find_holders(self, tenant: str, slot: int, thing: Records) -> list[str]:
+        """Return the people whose holds would refuse a command that erases an owner's data, a space or a session.
+
+        A command is decided by the holds in its slot, which may not cover yet what is newer than they are.
+        """
+        notes = [note for note in await self.find(tenant) if note.slot == slot]
+        if thing.owners:
+            return sorted({note.user for note in notes for agent in note.agents if (agent, note.user) in thing.owners})
+        users = sorted({note.user for note in notes})
+        return name_holders({user: await self._finder.find_person(tenant, user) for user in users}, thing)
+
     async def place(self, ctx: Context, user: str, reason: str | None) -> None:
         """Hold all that is stored about a person now."""
         records = await self._finder.find_person(ctx.tenant, user)
@@ -73,3 +84,15 @@ def name_holders(held: dict[str, Records], left: Records) -> list[str]:
         or records.sessions.keys() & sessions
         or left.spaces & {*records.spaces, *records.sessions.values()}
     ]
+
+
+def select_held(records: Records, held: dict[str, Records]) -> Records:
+    """Return those of the records that the holds of these people keep."""
+    sessions = {session for theirs in held.values() for session in theirs.sessions}
+    spaces = {space for theirs in held.values() for space in (*theirs.spaces, *theirs.sessions.values())}
+    return Records(
+        owners={owner: below for owner, below in records.owners.items() if owner[1] in held},
+        spaces=records.spaces & spaces,
+        sessions={session: space for session, space in records.sessions.items() if session in sessions},
+        events=[event for event in records.events if event.session in sessions],
+    )

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, NamedTuple
 
+from mnemolog.domain.aggregates.access import RIGHTS
 from mnemolog.domain.aggregates.person import Extent, is_held
 from mnemolog.domain.person_copy import add_earlier_versions, changeable
 from mnemolog.domain.ports.people import KnownPerson
@@ -20,7 +21,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.projections.person_records import before_edge
 from mnemolog.service.context import Context
 from mnemolog.service.errors import ServiceError, rejection_error
-from mnemolog.service.holds import name_holders
+from mnemolog.service.holds import name_holders, select_held
 from mnemolog.service.people_models import (
     ErasureCounts,
     Held,
@@ -98,13 +99,16 @@ class People(UseCases):
         if records:  # otherwise, checking that somebody is gone would store the name again
             self.ports.record_usage(ctx, "count", len(records.rows), invoker=user)
         memories = sum(kind_of(row) == "memory" for row in records.rows)
+        held = await people.holds.find_records(ctx.tenant)
+        kept = records if user in held else select_held(records, held)
         return PersonPreview(
             user=user,
             found=ErasureCounts(**records.count()),
             memories=memories,
             messages=len(records.rows) - memories,
-            held=name_holders(await people.holds.find_records(ctx.tenant), records),
             spoke_in=spoke_in,
+            held=name_holders(held, records),
+            left=ErasureCounts(**kept.count()) if kept else None,
             similar=similar,
         )
 
@@ -162,11 +166,19 @@ class People(UseCases):
         if not await people.edges.wait_briefly(edge):
             records = await people.finder.find_person(ctx.tenant, user, before_edge(extent))
             if not (records or backlog or await self._find_searches(ctx, user) or await self._find_speech(ctx, user)):
-                raise _make_unknown_person_error((await self._find_similar(ctx, user, _COMPARED))[0])
+                raise await self._explain_absence(ctx, user)
         begun = await people.begin(ctx, user, extent, records, backlog)
         if self.ports.recorder is not None:  # waits for a write of the usage log, which may run on this loop
             await asyncio.to_thread(self.ports.recorder.forget, UsageFilter(ctx.tenant, invoker=user))
         return begun
+
+    async def _explain_absence(self, ctx: Context, user: str) -> ServiceError:
+        """Return the error for a person of whom nothing is kept, with the likely cause if there is one."""
+        error = _make_unknown_person_error((await self._find_similar(ctx, user, _COMPARED))[0])
+        # Only a caller without a credential names the tenant, and so can misspell it.
+        if ctx.principal.rights == RIGHTS and not await self.ports.people.views.people(ctx.tenant, "", 1, ""):
+            return ServiceError(error.reason, f"{error.detail}, nor of anybody else in the tenant {ctx.tenant!r}")
+        return error
 
     async def _find_similar(self, ctx: Context, user: str, limit: int | None = None) -> tuple[list[str], bool]:
         if ctx.principal.user is not None:

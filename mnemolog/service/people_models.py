@@ -165,7 +165,7 @@ SpokeIn = Annotated[
 
 
 class PersonPreview(ResultModel):
-    """What the erasure of a person concerns. The legal holds of the people in `held` would keep some or all of it."""
+    """What the erasure of a person concerns. Of it, the legal holds of `held` would keep what is `left`."""
 
     user: str
     found: ErasureCounts
@@ -173,6 +173,7 @@ class PersonPreview(ResultModel):
     messages: int
     held: list[str]
     spoke_in: SpokeIn
+    left: ErasureCounts | None = Field(default=None, exclude_if=lambda left: left is None)
     similar: Similar
 
 

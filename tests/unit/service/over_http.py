@@ -1,0 +1,53 @@
+"""The real app on a folder, called without a network."""
+
+import asyncio
+from contextlib import contextmanager
+
+import httpx
+
+from mnemolog.runtime.command_signing import Signatory
+from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.settings.settings import Settings
+from mnemolog.service.context import OPERATOR, Context, Principal
+
+ALL_ROLES = ["program", "auditor", "admin", "eraser"]
+
+
+class App:
+    def __init__(self, parts, run):
+        self.services = parts.services
+        self.run = run
+        self.client = httpx.AsyncClient(transport=httpx.ASGITransport(parts.app), base_url="http://localhost")
+
+    def connect(self, tenant, user=None):
+        """Return a function that sends requests with a new token: a person's, or one with all roles."""
+        operator = Context(Principal(tenant, OPERATOR, rights=frozenset({"admin"})))
+        arguments = {"user": user} if user else {"roles": ALL_ROLES}
+        token = self.run(self.services.call(operator, "credentials.create_token", arguments)).token
+
+        def send(method, url, body=None, **headers):
+            headers["authorization"] = f"Bearer {token}"
+            return self.run(self.client.request(method, url, json=body, headers=headers))
+
+        return send
+
+
+@contextmanager
+def open_app(folder):
+    settings = Settings(data=folder, model="hashing", tenant_rate=0)
+    with Parts(settings, Folder(folder), Signatory(settings)) as parts, asyncio.Runner() as runner:
+        yield App(parts, runner.run)
+
+
+def expect(response):
+    """Return the JSON of a response that must be a success."""
+    assert response.is_success, response.text
+    return response.json() if response.content else None
+
+
+def open_session(send, participant, space=None, **fields):
+    """Return the ids of a space, which is new unless it is given, and of a new session in it."""
+    space = space or expect(send("POST", "/api/v2/memory/new/", {"description": "oak"}))["memorySpaceId"]
+    session = expect(send("POST", f"/api/v2/memory/{space}/sessions/", {"participants": [participant], **fields}))
+    return space, session["id"]

@@ -1,0 +1,187 @@
+"""Every route, tried on Ann's data with Bob's credential and with one that has all rights in another tenant.
+
+A new route needs a row in `ROUTES`, under its operation id. `{memory}` and the like stand for the ids of `make_data`.
+"""
+
+import json
+import re
+import uuid
+from typing import Any, NamedTuple
+
+import pytest
+
+from mnemolog.gateway.app import operations
+from tests.unit.service.over_http import expect, open_app, open_session
+
+pytestmark = pytest.mark.unit
+SECRET = "oak"
+"""A word in all that Ann has stored, and in no request of the table."""
+
+
+class Row(NamedTuple):
+    """The statuses that Bob and the other tenant get, and the request. `own`: that of a credential of Ann's tenant."""
+
+    person: int
+    tenant: int
+    body: Any = None
+    query: str = ""
+    id: str = "{memory}"
+    own: int | None = None
+
+
+ANN = {"user": "ann"}
+OWNER = {"agentID": "assistant", "invokerID": "ann"}
+FUTURE = "2100-01-01T00:00:00Z"
+EVENT = {"body": {"content": "Hello"}, "emitter": {"type": "agent"}}
+DELETION = {"specversion": "1.0", "id": "1", "source": "x", "type": "memory.delete-memory.v1"}
+TOOL_CALL = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "list_memories", "arguments": {}}}
+BY_ID = Row(404, 404)
+AUDIT = Row(403, 200)
+ROUTES = {
+    "memories_add": Row(403, 201, ANN | {"text": "Hello", "key": "tree"}),
+    "memories_add_many": Row(403, 200, {"memories": [ANN | {"text": "Hello", "key": "tree"}]}),
+    "memories_page": Row(403, 200, query="user=ann"),
+    "memories_search": Row(403, 200, ANN | {"query": "treasure"}),
+    "memories_read": BY_ID,
+    "memories_change": Row(404, 404, {"text": "Hello"}),
+    "memories_retire": BY_ID,
+    "memories_restore": Row(404, 404, id="{retired}"),
+    "memories_delete": BY_ID,
+    "memories_history": BY_ID,
+    "memories_origin": BY_ID,
+    "memories_answers": BY_ID,
+    "memories_preview_undo": Row(403, 200, ANN | {"conversation": "chat"}),
+    "memories_undo": Row(403, 200, ANN | {"conversation": "chat", "until": FUTURE}),
+    "memories_plan_erasure": Row(403, 200, ANN | {"containing": "treasure"}),
+    "memories_apply_erasure": Row(200, 200, {"ids": ["{memory}", "{message}"], "user": "{caller}"}),
+    "conversations_list": Row(403, 200, query="user=ann"),
+    "conversations_add": Row(403, 201, ANN | {"messages": [{"role": "user", "text": "Hello"}]}),
+    "conversations_page": Row(403, 200, query="user=ann"),
+    "conversations_delete": Row(403, 404, query="user=ann"),
+    "conversations_learn": Row(403, 400, ANN, own=400),  # There is no language model.
+    "conversations_search": Row(403, 200, ANN | {"query": "treasure"}),
+    "conversations_context": Row(403, 200, ANN | {"query": "treasure"}),
+    "conversations_given": Row(404, 404, id="{message}"),
+    "people_list": Row(200, 200),
+    "people_show": BY_ID,
+    "people_export": BY_ID,
+    "people_preview": Row(403, 404),
+    "people_hold": Row(403, 404, {}),
+    "people_release": Row(403, 404),
+    "people_erase": Row(403, 404),
+    "audit_show_history": Row(403, 200, query="agentID=assistant&invokerID=ann"),
+    "audit_show_state": Row(403, 200, query=f"asOf={FUTURE}&stream={{memory}}"),
+    "audit_search_past": Row(403, 200, OWNER | {"query": "treasure", "asOf": FUTURE, "threshold": 0.0}),
+    "audit_show_usage": AUDIT,
+    "audit_list_changes": AUDIT,
+    "audit_show_overview": AUDIT,
+    "audit_list_erasures": AUDIT,
+    "audit_show_erasure": Row(403, 404, id="{erasure}"),
+    "audit_show_receipt": Row(403, 404, id="{erasure}"),
+    "audit_list_principals": AUDIT,
+    "sap_create_memory": Row(403, 201, OWNER | {"content": "Hello"}),
+    "sap_list_memories": Row(200, 200, query="$filter=invokerID eq 'ann'"),
+    "sap_search_memories": Row(403, 200, OWNER | {"query": "treasure", "threshold": 0.0}),
+    "sap_read_memory": BY_ID,
+    "sap_update_memory": Row(404, 404, {"content": "Hello"}),
+    "sap_delete_memory": BY_ID,
+    "sap_create_message": Row(403, 201, OWNER | {"messageGroup": "chat", "role": "USER", "content": "Hello"}),
+    "sap_list_messages": Row(200, 200, query="$filter=invokerID eq 'ann'"),
+    "sap_read_message": Row(404, 404, id="{message}"),
+    "sap_delete_message": Row(404, 404, id="{message}"),
+    "sap_read_retention": Row(200, 200),
+    "sap_update_retention": Row(403, 200, {"memoryDays": 0}),
+    "datarobot_version": Row(200, 200),
+    "datarobot_spaces_create": Row(201, 201, {}),
+    "datarobot_spaces_listing": Row(200, 200),
+    "datarobot_spaces_read": BY_ID,
+    "datarobot_spaces_update": Row(404, 404, {"description": "Hello"}),
+    "datarobot_spaces_delete": BY_ID,
+    "datarobot_sessions_create": Row(404, 404, {"participants": ["ann"]}),
+    "datarobot_sessions_listing": BY_ID,
+    "datarobot_sessions_read": BY_ID,
+    "datarobot_sessions_update": Row(404, 404, {"description": "Hello"}),
+    "datarobot_sessions_delete": BY_ID,
+    "datarobot_events_append": Row(404, 404, EVENT),
+    "datarobot_events_listing": BY_ID,
+    "datarobot_events_append_batch": Row(404, 404, {"events": [EVENT]}),
+    "datarobot_events_update_batch": Row(404, 404, {"events": [{"sequenceId": 0, "type": "note"}]}),
+    "datarobot_events_update": Row(404, 404, {"type": "note"}),
+    "datarobot_events_delete": BY_ID,
+    "forgetting_preview": Row(403, 200, {"memoryDays": 0}),
+    "forgetting_preview_erasure": Row(404, 200, {"kind": "memory", "id": "{memory}"}),
+    "forgetting_erase": Row(404, 404, {"kind": "space", "id": "{space}"}),
+    "forgetting_extractions": BY_ID,
+    "forgetting_complete": BY_ID,
+    "commands_publish": Row(404, 200, DELETION | {"data": {"target": {"memory": "{memory}"}, "parts": []}}),
+    "mcp_speak": Row(403, 200, TOOL_CALL, query="user=ann"),
+}
+WITHOUT_CREDENTIAL = {
+    *("oauth_token", "granting_renew", "mcp_metadata"),
+    *("app_show_home", "app_show_document", "app_show_page", "health_live", "health_ready", "health_metrics"),
+}
+OPERATIONS = {operation.operation_id: operation for operation in operations()}
+
+
+@pytest.fixture(scope="module")
+def app(tmp_path_factory):
+    with open_app(tmp_path_factory.mktemp("routes")) as opened:
+        yield opened
+
+
+def make_data(ann, program):
+    """Store one of everything for Ann; return the values of the parameters in paths."""
+    text = f"The treasure is under the {SECRET}."
+    memory = expect(ann("POST", "/memories", {"text": text, "key": "tree"}))
+    retired = expect(ann("POST", "/memories", {"text": text}))["id"]
+    expect(ann("POST", f"/memories/{retired}/retire"))
+    answer = {"role": "assistant", "text": text, "title": SECRET, "given": [{"id": memory["id"], "version": 1}]}
+    (message,) = expect(ann("POST", "/conversations/chat/messages", {"messages": [answer]}))["items"]
+    due = {"type": "extract_memories", "trigger": {"eventCount": 1}}
+    space, session = open_session(ann, "ann", description=SECRET, lifecycleStrategies=[due])
+    expect(ann("POST", f"/api/v2/memory/{space}/sessions/{session}/events/", EVENT | {"body": {"content": text}}))
+    expect(program("POST", "/memories", {"text": text, "user": "cleo"}))
+    erasure = expect(program("DELETE", "/people/cleo"))["id"]
+    ids = {"memory": memory["id"], "retired": retired, "message": message["id"], "space": space, "session": session}
+    return ids | {"erasure": erasure}
+
+
+def fill(template, values):
+    return re.sub(r"{(\w+)}", lambda name: values[name[1]], template)
+
+
+def test_every_route_has_a_row():
+    needs_credential = {name for name, operation in OPERATIONS.items() if operation.entrance != "open"}
+    assert needs_credential == ROUTES.keys()
+    assert OPERATIONS.keys() - needs_credential == WITHOUT_CREDENTIAL
+
+
+@pytest.mark.parametrize("name", ROUTES)
+def test_guarantee_8_a_foreign_credential_neither_sees_nor_changes_a_persons_data(app, name):
+    operation, row = OPERATIONS[name], ROUTES[name]
+    tenant = uuid.uuid4().hex
+    program = app.connect(tenant)
+    ids = make_data(app.connect(tenant, "ann"), program)
+    if name == "people_release":
+        expect(program("PUT", "/people/ann/hold", {}))
+
+    def try_route(send, caller):
+        values = ids | {"id": fill(row.id, ids), "user": "ann", "name": "chat", "sequence": "0", "caller": caller}
+        body = json.loads(fill(json.dumps(row.body), values))
+        headers = {"content-type": next(iter(operation.media), "application/json"), "prefer": "wait=10"}
+        return send(operation.method, fill(f"{operation.path}?{row.query}", values), body, **headers)
+
+    def read_everything():
+        return [expect(program("GET", path)) for path in ("/people/ann/export", "/v1/admin/retentionConfig")]
+
+    before = read_everything()
+    foreigners = [(app.connect(tenant, "bob"), "bob", row.person), (app.connect(f"{tenant}x"), "ann", row.tenant)]
+    for send, caller, status in foreigners:
+        response = try_route(send, caller)
+        assert response.status_code == status, response.text
+        request = str(response.request.url) + response.request.content.decode()
+        assert [word for word in (SECRET, *ids.values()) if word in response.text and word not in request] == []
+        assert read_everything() == before
+    # The refusals prove something only if the same request works for those who may send it.
+    response = try_route(program, "ann")
+    assert response.status_code == row.own if row.own else response.is_success, response.text
