@@ -15,9 +15,9 @@ from mnemolog.domain.aggregates.maintenance import CompleteExtraction, Extracted
 from mnemolog.domain.aggregates.session import sequence_of
 from mnemolog.domain.ports.audit import AuditQuestion
 from mnemolog.domain.ports.queries import CountedPage, EventFilter, EventRow, SessionFilter, SessionRow
-from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.schema import dump_given, nonempty
+from mnemolog.domain.values.times import to_text
 from mnemolog.service.context import Context
 from mnemolog.service.errors import not_found_error
 from mnemolog.service.models import parse_request
@@ -90,7 +90,7 @@ class Sessions(UseCases):
         if expected != before["version"]:
             after = await self.ports.queries.session(ctx.tenant, *ref)
             if after is None or after["version"] != row["version"]:
-                row |= await self._replay_session(ctx, ref)
+                row |= await self._replay_session(ctx, ref, accepted.facts[0].time)
         return cast("SessionRow", row)
 
     @use_case()
@@ -172,13 +172,12 @@ class Sessions(UseCases):
             raise not_found_error(SESSION)
         return row
 
-    async def _replay_session(self, ctx: Context, ref: SessionRef) -> dict[str, Any]:
-        """Return the changeable fields of a session right after this call's write; none if it was hidden by then.
+    async def _replay_session(self, ctx: Context, ref: SessionRef, time: int) -> dict[str, Any]:
+        """Return the changeable fields of a session at the time of a write; none if it was hidden by then.
 
         Beside other writers only the log knows the version. A later one would let `If-Match` overwrite their changes.
         """
-        position = ctx.positions[slot_in(ref.session)]
-        state = await self.ports.audits.state(AuditQuestion(ctx.tenant, stream=ref.session), str(position))
+        state = await self.ports.audits.state(AuditQuestion(ctx.tenant, stream=ref.session), to_text(time))
         return {name: row[name] for row in state["rows"] if row["kind"] == SESSION for name in _SESSION_FIELDS}
 
     async def _read_events_again(self, ctx: Context, ref: SessionRef, accepted: Accepted) -> list[EventRow]:

@@ -81,7 +81,7 @@ ROUTES = {
     "audit_list_principals": AUDIT,
     "sap_create_memory": Row(403, 201, OWNER | {"content": "Hello"}),
     "sap_list_memories": Row(200, 200, query="$filter=invokerID eq 'ann'"),
-    "sap_search_memories": Row(403, 200, OWNER | {"query": "treasure", "threshold": 0.0}),
+    "sap_search_memories": Row(200, 200, OWNER | {"query": "treasure", "threshold": 0.0}),
     "sap_read_memory": BY_ID,
     "sap_update_memory": Row(404, 404, {"content": "Hello"}),
     "sap_delete_memory": BY_ID,

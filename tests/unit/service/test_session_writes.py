@@ -68,7 +68,7 @@ def test_events_are_returned_as_they_were_written(send, send_overtaken, method):
     theirs = {"body": {"content": "theirs"}, "type": "theirs"}
     write = ("POST", f"{events}batch/", {"events": [EVENT, EVENT]})
     first, second = send_overtaken(write, lambda _: (method, f"{events}0/", theirs))["items"]
-    assert first == second | {"sequenceId": 0}
+    assert first == second | {"sequenceId": 0, "createdAt": first["createdAt"]}
     assert second == expect(send("GET", events))["items"][-1]
     write = ("PATCH", f"{events}1/", {"body": {"content": "mine"}})
     changed = send_overtaken(write, lambda _: (method, f"{events}1/", theirs))
