@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
+from mnemolog.api import ROUTES
 from mnemolog.cli.main import parser
 from mnemolog.domain.aggregates.access import Right
 from mnemolog.domain.values.topics import TOPICS
@@ -22,7 +23,9 @@ from tools import contract, processing
 def documents(root: Path) -> Mapping[Path, str]:
     """Return the expected contents of all generated documents."""
     flow, security = root / "docs" / "flow.md", root / "SECURITY.md"
+    http = root / "docs" / "http.md"
     return {
+        http: _replace_section(http.read_text("utf-8"), "routes", routes_table()),
         flow: _replace_section(flow.read_text("utf-8"), "topics", topics_table()),
         security: _replace_section(security.read_text("utf-8"), "rights", rights_table()),
         root / "docs" / "cli.md": command_line(),
@@ -36,6 +39,12 @@ def topics_table() -> str:
     """Return the declared topics as a table."""
     rows = [f"| `{t.name}` | {t.key} | {t.partition} | {t.kept} | {t.written_by} |" for t in TOPICS]
     return "\n".join(["| Topic | Key | Partition | Kept | Written by |", "|---|---|---|---|---|", *rows])
+
+
+def routes_table() -> str:
+    """Return the routes of `mnemolog.api` as a table."""
+    rows = [f"| `{route.method} {route.path}` | {route.summary} |" for route in ROUTES.values()]
+    return "\n".join(["| Route | What it does |", "|---|---|", *rows])
 
 
 def rights_table() -> str:

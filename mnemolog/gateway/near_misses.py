@@ -27,10 +27,10 @@ _SELECTORS = (
         "since",
         "until",
         "before",
-        "command",
     ),
 )
 """What other lists are narrowed or ordered by."""
+_AUDIT_SELECTORS = ("stream", "actor", "command")
 _MODES = ("as_of", "dry_run")
 _FIRST_PAGE = {("offset", "0"), ("skip", "0"), ("page", "1")}
 _MAX_UNKNOWN = 32
@@ -75,4 +75,5 @@ def _would_count(operation: Operation, name: str, known: Sequence[str], query: M
     if speaks_datarobot(operation.path):
         return False
     selects = operation.method in {"GET", "DELETE"} and "{id}" not in operation.path
-    return guess_name(name, _MODES + _SELECTORS if selects else _MODES) is not None
+    selectors = _SELECTORS + (_AUDIT_SELECTORS if "/audit/" in operation.path else ())
+    return guess_name(name, _MODES + selectors if selects else _MODES) is not None

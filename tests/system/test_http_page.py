@@ -16,7 +16,7 @@ PAGE = (Path(__file__).parents[2] / "docs" / "http.md").read_text("utf-8")
 
 @pytest.mark.skipif(not (shutil.which("npm") and shutil.which("curl")), reason="npm or curl is not on the path")
 def test_the_page_works_as_typed(tmp_path):
-    curl, build, program = re.findall(r"```(?:sh|ts)\n(.*?)```", PAGE, re.DOTALL)
+    *commands, program = re.findall(r"```(?:sh|ts)\n(.*?)```", PAGE, re.DOTALL)
     (tmp_path / "app.mts").write_text(program)
     (tmp_path / "package.json").write_text("{}")
     server = ServerProcess(tmp_path / "data", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})
@@ -24,13 +24,20 @@ def test_the_page_works_as_typed(tmp_path):
         token = run_json("tokens", "create", "--tenant", "acme", "--data", str(server.wait_ready().data))["token"]
         variables = os.environ | {"MNEMOLOG_URL": server.url, "MNEMOLOG_TOKEN": token, "npm_config_audit": "false"}
         done = subprocess.run(
-            ["/bin/sh", "-ec", curl + build], cwd=tmp_path, env=variables, capture_output=True, text=True, check=False
+            ["/bin/sh", "-ec", "".join(commands)],
+            cwd=tmp_path,
+            env=variables,
+            capture_output=True,
+            text=True,
+            check=False,
         )
     finally:
         server.stop()
     assert done.returncode == 0, done.stdout + done.stderr
     assert '"score"' in done.stdout
     assert done.stdout.count("Ann likes tea.") >= 3  # added, found and listed
+    assert "My cat is called Tom.\\n" in done.stdout  # a line of the context
+    assert "did you mean `user`?" in done.stdout
     assert "Ann prefers dark mode. ui\n" in done.stdout
     assert done.stdout.count("Ann prefers dark mode.") == 2
     assert done.stdout.endswith("[ 'ann' ]\n")

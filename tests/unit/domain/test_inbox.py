@@ -7,10 +7,13 @@ from types import SimpleNamespace
 import pytest
 from pydantic import ValidationError
 
+from mnemolog.domain.aggregates.policy import SetRetention
+from mnemolog.domain.aggregates.retirement import RetireExpired
 from mnemolog.domain.catalogue import COMMANDS
 from mnemolog.domain.codec import explain
 from mnemolog.domain.inbox import admit_record
 from mnemolog.domain.integrity.signatures import signed_headers
+from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import to_text
@@ -121,3 +124,25 @@ def test_no_reason_quotes_a_wrong_value(kind):
         # Any of them is the first if the rest of the command is right, except that a key is checked before its value.
         for error in [error for where, error in errors.items() if (*where, "[key]") not in errors]:
             assert "zora" not in explain(SimpleNamespace(errors=lambda error=error, **_: [error]))
+
+
+@pytest.mark.parametrize(
+    ("kind", "target", "parts"),
+    [
+        (RetireExpired.TYPE, {"memory": make_id(NOON, 1, bytes(32), 0), "cutoff": NOON}, []),
+        (SetRetention.TYPE, {}, [{"memory_days": 0}]),
+    ],
+)
+def test_a_valid_command_of_another_sender_is_refused(kind, target, parts):
+    refusal = admit(inbox_event("1", type=kind, data={"target": target, "parts": parts}))
+    assert (refusal.reason, "only commands of agents" in refusal.detail) == ("invalid", True)
+
+
+def test_agents_may_send_only_these_commands():
+    """A command is the server's unless its class says otherwise, so this list grows only on purpose."""
+    assert {command.__name__ for command in COMMANDS.values() if command.SENDER == "agent"} == {
+        *("CreateSpace", "UpdateSpace", "DeleteSpace", "CreateSession", "UpdateSession", "DeleteSession"),
+        *("AppendEvents", "UpdateEvents", "DeleteEvent", "CompleteExtraction", "EraseOwner"),
+        *("AddMemory", "PutMemory", "UpdateMemory", "DeleteMemory", "RetireMemory", "RestoreMemory"),
+        *("AddMessage", "AddMessages", "DeleteConversation", "DeleteMessage"),
+    }

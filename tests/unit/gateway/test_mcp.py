@@ -14,7 +14,9 @@ from mnemolog.client import AsyncMemory
 from mnemolog.gateway.auth.oidc import Issuer
 from mnemolog.gateway.mcp import tools
 from mnemolog.gateway.mcp.results import MemoryVersion, fit_results
-from tests.unit.gateway.fakes import Server
+from mnemolog.runtime.http_server import gateway_settings
+from mnemolog.runtime.settings.settings import Settings
+from tests.unit.gateway.fakes import KEY, Server
 
 pytestmark = pytest.mark.unit
 METADATA = "/.well-known/oauth-protected-resource/mcp"
@@ -123,6 +125,30 @@ def test_pages_of_other_sites_are_refused_even_with_a_token():
     for origin, status in expected.items():
         headers = {**server.bearer(), "origin": origin}
         assert server.send("POST", "/mcp?user=ann", json=LIST_TOOLS, headers=headers).status_code == status
+
+
+@pytest.mark.parametrize(("cors", "status"), [("https://App.example/, https://b.example", 200), ("*", 200), ("", 403)])
+def test_the_origins_that_may_use_the_server_may_use_the_tools(cors, status):
+    server = Server(mcp_origins=gateway_settings(Settings(cors=cors), KEY).mcp_origins)
+    headers = {**server.bearer(), "origin": "https://app.example"}
+    assert server.send("POST", "/mcp?user=ann", json=LIST_TOOLS, headers=headers).status_code == status
+
+
+def test_no_tool_drops_an_argument_silently(tmp_path):
+    async def run():
+        async with AsyncMemory(tmp_path, model="hashing") as memory:
+            connection = tools.Connection(memory, "ann", "assistant")
+            async with Client(tools.server(lambda _: connection)) as client:
+                added = await client.call_tool("add_memory", {"text": "Tea.", "tags": ["drinks"], "note": ""})
+                assert added.structured_content["ignored"].startswith("`tags` had no effect")
+                assert json.loads(added.content[0].text) == added.structured_content
+                listed = await client.call_tool("list_memories", {"user_id": "bob"})
+                assert "The connection decides" in listed.structured_content["ignored"]
+                assert "ignored" not in (await client.call_tool("list_memories", {})).structured_content
+                tried = await client.call_tool("delete_memory", {"id": added.structured_content["id"], "dryRun": True})
+                assert (tried.is_error, len(await memory.list(user="ann"))) == (True, 1)
+
+    asyncio.run(run())
 
 
 def test_the_address_chooses_between_erasing_and_retiring():

@@ -1,80 +1,38 @@
-"""docs/audit.md's story, told by the commands that stand there: what was known, who changed it, can it be believed."""
+"""docs/audit.md as typed, on the folder that the README's first program makes."""
 
-from __future__ import annotations
-
-import asyncio
 import re
 import shlex
 from pathlib import Path
 
 import pytest
 
+from mnemolog import Memory
 from mnemolog.audit import verifier
-from mnemolog.domain.codec import Envelope, encode_command
-from mnemolog.domain.routing import slot_of_command
-from mnemolog.domain.values.rules import Rules
-from mnemolog.domain.values.schema import Command
-from mnemolog.projections.projector import Projector
-from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
-from mnemolog.workers.log.sqlite import SqliteLog
-from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY, NOON
-from tests.unit.runtime.command_line import Run, facts
-from tests.wishes import add_memory, update_memory
+from mnemolog.cli.main import main
 
 pytestmark = pytest.mark.unit
 
 PAGE = Path(__file__).parents[3] / "docs" / "audit.md"
 
 
-def told(data: Path, command: Command, number: int, actor: str, at: int) -> None:
-    """Have a command decided as it was at a time."""
-
-    async def decided() -> None:
-        log, store = SqliteLog(Folder(data).database, lambda: at), SqliteStore(Folder(data).connection)
-        name = f"command-{number}"
-        slot = slot_of_command("acme", name, command) or 0
-        await log.append(0, [encode_command(Envelope(name, "acme", actor, slot, KEY, command))])
-        sequencing = SequencerLoop(log, lambda: MemorySnapshot(KEY), Rules())
-        await sequencing.start()
-        await sequencing.step()
-        while await Projector(log, store).step():
-            pass
-        await store.close()
-        await log.close()
-
-    asyncio.run(decided())
-
-
-def commands(*, head: int) -> list[list[str]]:
-    """Return the `mnemolog` commands of the page's first chapters, word by word."""
-    blocks = re.findall(r"```sh\n(.*?)```", PAGE.read_text("utf-8"), flags=re.DOTALL)[:head]
-    return [shlex.split(block)[1:] for block in blocks]
-
-
-def test_three_commands_answer_what_was_known_and_who_changed_it(
-    run: Run, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """What the agent knew that day, who changed it since, and that neither was altered."""
-    told(data, add_memory("lives in Berlin"), 1, "client/sb", NOON + 1_000)
-    memory = facts(data)[0].headers["ce_subject"]
-    told(data, update_memory(memory, content="lives in Hamburg"), 2, "client/crm", NOON + 2_001_000)
+def test_every_command_of_the_page_runs_and_tells_its_story(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
-    run("audit", "sign", "--key", "audit.key", "--heads", "./heads")
-    key = verifier.read_heads(Path("heads"))[0]["key"]
-    replay, show, verify = commands(head=3)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory("./memory") as memory:
+        memory.add("Ann prefers dark mode.", user="ann", key="display")
+    variables, outputs = {}, {}
+    for line in "".join(re.findall(r"```sh\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)).splitlines():
+        assignment = re.fullmatch(r"(\w+)=\$\((.*)\)", line)
+        program, *arguments = (variables.get(word, word) for word in shlex.split(assignment[2] if assignment else line))
+        assert {"mnemolog": main, "mnemolog-verify": verifier.main}[program](arguments) == 0, line
+        output = outputs[arguments[1] if arguments[0] == "audit" else arguments[0]] = capsys.readouterr().out
+        if assignment:
+            variables[f"${assignment[1]}"] = output.strip()
+        elif key := re.search(r"signed by (\w{64})", output):
+            variables["$KEY"] = key[1]
 
-    then = run(*replay)
-    assert then.code == 0
-    assert '"content":"lives in Berlin"' in then.out
-    assert "Hamburg" not in then.out
-
-    since = run(*show)
-    assert 'content: "lives in Berlin" → "lives in Hamburg"' in since.out
-    assert f"2026-11-18T12:00:02.001000Z  acme/memory/{memory}@1  memory-updated  by client/crm" in since.out
-
-    for signed in ((), ("--heads", "./heads", "--trust", key)):
-        verdict = run(*verify, *signed)
-        assert (verdict.code, verdict.out.splitlines()[-1]) == (0, "nothing differs"), verdict
+    assert 'content: "Ann prefers dark mode." → "Ann prefers light mode."' in outputs["show"]
+    assert ('"content":"Ann prefers dark mode."' in outputs["replay"], "light" in outputs["replay"]) == (True, False)
+    assert outputs["verify"].splitlines()[-1] == "nothing differs"
+    assert "nothing is left" in outputs["receipt"]
+    assert "operator/cli  audit of agent assistant invoker ann" in outputs["usage"]

@@ -28,6 +28,8 @@ def send(parts, run):
         ("POST", "/mcp?user_id=ann", {}, "`user`"),
         ("GET", "/v1/memories?top=1", None, "`$top`"),
         ("GET", "/v1/memories?invokerID=ann", None, "$filter"),
+        ("POST", "/memories/search?user=bob", {"user": "ann", "query": "tea"}, "different values"),
+        ("GET", "/audit/changes?actor=token/bot", None, "no such parameter"),
         ("GET", "/audit/usage?user=ann", None, "`invokerID`"),
         ("GET", "/api/v2/memory/?deduplication_key=k", None, "`deduplicationKey`"),
         ("POST", "/api/v2/memory/new/", {"deduplication_key": "k"}, "`deduplicationKey`"),

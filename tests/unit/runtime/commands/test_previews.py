@@ -59,7 +59,7 @@ def test_every_preview_of_retention_says_what_the_sweep_deletes(run, data, hold,
     dry_run = made(run("retention", "sweep", "--dry-run", "--json"))
     previews["sweep --dry-run"] = {row["category"]: row["count"] for row in dry_run["records"]}
 
-    sweep = made(run("retention", "sweep", "--json"))
+    sweep = json.loads(run("retention", "sweep", "--json").out)
 
     assert (sweep["records"], sweep["refused"]) == (dry_run["records"], dry_run["refused"])
     with open_app(data) as app:
