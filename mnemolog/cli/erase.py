@@ -6,7 +6,7 @@ import argparse
 import asyncio
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_command
 from mnemolog.cli.terminal.tables import escape_controls
@@ -25,16 +25,18 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
     """Erase what the command line names, and wait until it is gone from the facts; return the exit code."""
     requests = _parse_requests(options)
     async with connect(settings) as connection:
-        calls, along = TenantCalls(connection, options.tenant), set[str]()
-        for request in requests:
-            along.update((await calls.fetch(TakenAlong, "erasures.list_taken_along", request)).ids)
-        requests = [request for request in requests if request.get("id") not in along]
-        learned = {"learned memories": len(along)} if along else {}
+        calls = TenantCalls(connection, options.tenant)
+        along = {
+            request["id"]: (await calls.fetch(TakenAlong, "erasures.list_taken_along", request)).ids
+            for request in requests
+        }
+        learned_ids = {identifier for ids in along.values() for identifier in ids}
+        requests = [request for request in requests if request["id"] not in learned_ids]
         if options.dry_run:
-            _print_counts(options, "would go", await _preview(calls, requests) | learned)
+            await _print_preview(calls, options, requests, along)
             return 0
-        *_, last = [await calls.fetch(Erasure, "erasures.erase", request) for request in requests]
-        await wait_for_eraser(calls)
+        last = await _erase_each(calls, requests)
+    learned = {"learned memories": len(learned_ids)} if learned_ids else {}
     counts = _count_tenant(last) if options.kind == "tenant" else {options.kind: len(requests)} | learned
     _print_counts(options, "erased", counts, **last.model_dump(include={"reason", "left", "held"}, exclude_unset=True))
     if last.reason == "hold":
@@ -58,12 +60,43 @@ def _parse_requests(options: argparse.Namespace) -> Sequence[Json]:
     return [parse_request(ErasureRequest, fields | {"id": identifier}).model_dump() for identifier in ids]
 
 
-async def _preview(calls: TenantCalls, requests: Sequence[Json]) -> dict[str, int]:
+async def _erase_each(calls: TenantCalls, requests: Sequence[Json]) -> Erasure:
+    """Return the last erasure. A thing that is held or missing does not stop the others; its error follows them."""
+    erasures, refusals = [], []
+    for request in requests:
+        try:
+            erasures.append(await calls.fetch(Erasure, "erasures.erase", request))
+        except ServiceError as error:
+            if error.reason not in {Reason.HELD, Reason.NOT_FOUND}:
+                raise
+            refusals.append(error)
+    if erasures:
+        await wait_for_eraser(calls)
+    if refusals:
+        others = f" ({len(erasures)} of {len(requests)} were erased)" if erasures else ""
+        raise ServiceError(refusals[0].reason, refusals[0].detail + others)
+    return erasures[-1]
+
+
+async def _print_preview(
+    calls: TenantCalls, options: argparse.Namespace, requests: Sequence[Json], along: Mapping[str, Sequence[str]]
+) -> None:
     first, *_ = previews = [await calls.fetch(ErasurePreview, "erasures.preview", request) for request in requests]
-    if first.kind not in {"owner", "tenant"}:
-        return {first.kind: sum(any((one.memories, one.messages, one.sessions, one.spaces)) for one in previews)}
-    spaces = {"spaces": first.spaces} if first.kind == "tenant" else {}
-    return {"memories": first.memories, "messages": first.messages, **spaces, "usage records": first.usage_logs}
+    if first.kind in {"owner", "tenant"}:
+        spaces = {"spaces": first.spaces} if first.kind == "tenant" else {}
+        counts = {"memories": first.memories, "messages": first.messages, **spaces, "usage records": first.usage_logs}
+    else:
+        going = [
+            request["id"]
+            for request, preview in zip(requests, previews, strict=True)
+            if preview.memories or preview.messages or preview.sessions or preview.spaces
+        ]
+        learned = {memory for identifier in going for memory in along[identifier]}
+        counts = {first.kind: len(going)} | ({"learned memories": len(learned)} if learned else {})
+    held = sorted({user for preview in previews for user in preview.held})
+    _print_counts(options, "would go", counts, **({"held": held} if held else {}))
+    if held:
+        sys.stderr.write(f"not counted: what the legal hold of {escape_controls(', '.join(held))} keeps\n")
 
 
 def _count_tenant(erased: Erasure) -> dict[str, int]:

@@ -1,24 +1,32 @@
-"""`mnemolog retention show` and `set`: a tenant's retention policy, on a folder or a server."""
+"""`mnemolog retention show` and `set`: a tenant's retention policy, in a deployment or at a server's URL."""
 
 from __future__ import annotations
 
 import argparse
+import asyncio
+import json
 import sys
+from typing import TypeVar
 
-from mnemolog.cli.connection import add_connection_options, find_server
-from mnemolog.cli.memories import open_existing, print_json
-from mnemolog.cli.terminal.options import Subcommands, add_subcommand
+from mnemolog.cli.connection import add_connection_options, find_server, open_memory
+from mnemolog.cli.memories import print_json
+from mnemolog.cli.terminal.options import Subcommands, add_runtime_option, add_subcommand
+from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.client import RetentionPolicy, RetentionPreview
+from mnemolog.client.requests import ClientRequest
+from mnemolog.client.retention import get_policy, preview_policy, set_policy
+from mnemolog.runtime.connection import connect
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.service.models import dump_result
 
 _CATEGORIES = {"memory_days": "memories", "message_days": "messages", "usage_log_days": "usage records"}
 _FOREVER = "forever"
+_T = TypeVar("_T")
 
 
 def add_policy_verbs(group: Subcommands) -> None:
     """Add `show` and `set`."""
     show = add_subcommand(group, "show", "show for how many days a tenant's data is kept")
-    add_connection_options(show)
     show.set_defaults(run=_show_policy)
     change = add_subcommand(group, "set", "set for how many days a tenant's data is kept; the next sweep applies it")
     for name, category in _CATEGORIES.items():
@@ -30,36 +38,44 @@ def add_policy_verbs(group: Subcommands) -> None:
             help=f"keep {category} this long, or `{_FOREVER}` (default: as it is set)",
         )
     change.add_argument("--dry-run", action="store_true", help="only count what this policy would delete now")
-    add_connection_options(change)
     change.set_defaults(run=_set_policy)
+    for command in (show, change):
+        add_connection_options(command)
+        add_runtime_option(command, "where the data is, unless a server is named")
 
 
 def _show_policy(settings: Settings, options: argparse.Namespace) -> int:
-    _refuse_kafka(settings, options)
-    with open_existing(settings, options) as memory:
-        _print_policy(memory.retention(), as_json=options.json)
+    _print_policy(_send(settings, options, get_policy()), as_json=options.json)
     return 0
 
 
 def _set_policy(settings: Settings, options: argparse.Namespace) -> int:
     days = {name: getattr(options, name) for name in _CATEGORIES if hasattr(options, name)}
-    if not days and not options.dry_run:
+    if options.dry_run:
+        _print_preview(_send(settings, options, preview_policy(**days)), as_json=options.json)
+    elif days:
+        _print_policy(_send(settings, options, set_policy(**days)), as_json=options.json)
+    else:
         message = "give --memory-days, --message-days or --usage-log-days"
         raise BadConfiguration(message)
-    _refuse_kafka(settings, options)
-    with open_existing(settings, options) as memory:
-        if options.dry_run:
-            _print_preview(memory.preview_retention(**days), as_json=options.json)
-        else:
-            _print_policy(memory.set_retention(**days), as_json=options.json)
     return 0
 
 
-def _refuse_kafka(settings: Settings, options: argparse.Namespace) -> None:
-    """Without a server's URL the command would set the policy of some folder, and not that of the cluster."""
-    if settings.runtime == "kafka" and not find_server(options):
-        message = "on Kafka, name a gateway with --to, and give --token"
+def _send(settings: Settings, options: argparse.Namespace, request: ClientRequest[_T]) -> _T:
+    """Send a request to the server, or else run it as the operator, who needs no embedding model."""
+    if find_server(options):
+        with open_memory(settings, options) as memory:
+            return memory.send(request)
+    if options.token:
+        message = "--token is for a server; name that with --to"
         raise BadConfiguration(message)
+    tenant = options.tenant or find_only_tenant(settings)
+
+    async def run() -> bytes:
+        async with connect(settings) as connection:
+            return dump_result(await connection.call(tenant, request.operation, request.arguments))
+
+    return request.read(json.loads(asyncio.run(run())))
 
 
 def _parse_days(text: str) -> int | None:

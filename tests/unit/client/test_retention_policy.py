@@ -6,7 +6,7 @@ import pytest
 
 from mnemolog import AsyncMemory, Memory
 from mnemolog.cli.main import main
-from mnemolog.client import Invalid, NotAllowed, RetentionPolicy
+from mnemolog.client import Invalid, NotAllowed, NotFound, RetentionPolicy
 from mnemolog.client.requests import HttpAnswer
 from mnemolog.client.retention import get_policy, preview_policy, set_policy
 from tests.unit.service.over_http import open_app
@@ -61,3 +61,7 @@ def test_the_shell_shows_and_sets_it(tmp_path, capsys, monkeypatch):
     capsys.readouterr()
     assert main(["retention", "show", *folder]) == 0
     assert capsys.readouterr().out.splitlines()[:2] == ["memories are kept for ever", "messages are kept for 30 days"]
+    assert main(["retention", "show", "--tenant", "locl", *folder]) == 0
+    assert "there is no tenant 'locl'" in capsys.readouterr().err
+    with Memory(tmp_path / "memory", tenant="locl") as memory, pytest.raises(NotFound, match="the tenant 'locl'"):
+        memory.forget(user="ann")

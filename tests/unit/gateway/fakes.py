@@ -222,7 +222,7 @@ class World:
         if self._mine(envelope.tenant, identifier) is None:
             return Rejected(Reason.NOT_FOUND, "there is no such thing")
         self.rows[identifier] = self.rows[identifier] | fields  # A row that was read before stays as it was.
-        return Accepted((Landed("s", 1, identifier, NOW),))
+        return Accepted((Landed("s", self.rows[identifier].get("text_version", 1), identifier, NOW),))
 
     def _drop(self, envelope: Envelope, identifier: str) -> Accepted | Rejected:
         if self._mine(envelope.tenant, identifier) is None:

@@ -36,8 +36,7 @@ def count_stored(send):
     return {plural: sum(row["kind"] == kind for row in rows) for plural, kind in kinds.items()}
 
 
-def test_every_preview_of_retention_says_what_the_sweep_deletes(run, data, hold, monkeypatch):
-    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+def test_every_preview_of_retention_says_what_the_sweep_deletes(run, data, hold):
     with open_app(data) as app:
         send = app.connect("acme")
         store_people(send, hold=hold)
@@ -97,6 +96,7 @@ def test_the_preview_of_an_erasure_says_what_it_takes(run, data, hold):
             taken = {plural: before[plural] - left for plural, left in count_stored(send).items() if plural in preview}
             assert any(taken.values()) == erased.is_success
             assert {plural: preview[plural] for plural in taken} == taken
+            assert ("legal hold of ann" in dry_runs[kind].err) == hold
             would_go = json.loads(dry_runs[kind].out)["would_go"]
             assert sum(would_go.values()) - would_go.get("usage records", 0) == sum(taken.values())
 
@@ -114,3 +114,14 @@ def test_the_preview_of_a_persons_erasure_says_what_is_left(data, hold):
     left = preview.get("left", dict.fromkeys(preview["found"], 0))
     assert (left, preview["held"], left["spaces"]) == (erased["left"], erased["held"], int(hold))
     assert {kind: count - left[kind] for kind, count in preview["found"].items()} == erased["erased"]
+
+
+def test_a_held_memory_does_not_stop_the_erasure_of_those_named_after_it(run, data, hold):
+    with Memory(data, model="hashing") as memory:
+        ids = [memory.add("Likes tea.", user=user).id for user in ("ann", "bob")]
+    if hold:
+        run("people", "hold", "ann")
+    would_go = json.loads(run("erase", "memory", *ids, "--dry-run", "--json").out)["would_go"]
+    assert run("erase", "memory", *ids).code == int(hold)
+    with Memory(data, model="hashing") as memory:
+        assert would_go == {"memory": len(ids) - len(memory.list())} == {"memory": 1 if hold else 2}
