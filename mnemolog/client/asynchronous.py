@@ -439,7 +439,7 @@ class AsyncConversation:
 
         For a prompt, pass `withdrawn=False`: it leaves out what an undo has taken back.
         """
-        among = {} if withdrawn else {"withdrawn": False}
+        among: dict[str, Any] = {} if withdrawn else {"withdrawn": False}
         if last is not None:
             try:
                 return await self._send(requests.messages(self.name, self._whose, last=last, **among))

@@ -195,7 +195,7 @@ class Memories(UseCases):
         self, ctx: Context, command: memory.AddMemory | memory.PutMemory, outcome: Accepted
     ) -> MemoryRow:
         row = await read_added_memory(self.ports, ctx.tenant, command, outcome)
-        if not outcome.facts[0].version:
+        if row is not None and not outcome.facts[0].version:
             await retire_former_holders(self.ports, ctx, row)
         return self._require_visible(ctx, row)
 

@@ -200,7 +200,7 @@ def test_holds_rights_and_mistakes(learning_server, memory, tenant):
     with Http(learning_server.url, bearer(bobs_token)) as http:
         assert http.post("/forget", {"ids": [secret.id, "nonsense"]}).json() == {"memories": 0, "messages": 0}
     earlier = memory.plan_erasure(user="ann", containing="hunter2")
-    admin = learning_server.operate("tokens", "create", "--tenant", tenant, "--admin")["token"]
+    admin = learning_server.operate("tokens", "create", "--tenant", tenant, "--role", "admin")["token"]
     with Http(learning_server.url, bearer(admin)) as http:
         assert http.send("PUT", "/people/ann/hold", {}).status_code == 200
     plan = memory.plan_erasure(user="ann", containing="hunter2")
