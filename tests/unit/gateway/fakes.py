@@ -256,7 +256,7 @@ class World:
         del after
         self.filters.append((wanted, skip, limit))
         found = [row for row in self.rows.values() if row["tenant"] == tenant and "text_version" in row]
-        return found[skip:][:limit]  # type: ignore[return-value]
+        return [] if wanted.retired else found[skip:][:limit]  # type: ignore[return-value]
 
     async def count_memories(self, tenant: str, wanted: Filter) -> int:
         """Count them."""
