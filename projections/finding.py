@@ -18,12 +18,12 @@ from typing import cast
 
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MemoryRow, is_current
-from mnemolog.domain.ports.search import PastMoment, RankedMemory, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.search import PastMoment, Period, RankedMemory, SearchAnswer, SearchQuestion
 from mnemolog.domain.ports.storage import Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
-from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking
+from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking, date_memory
 from mnemolog.projections.recall.past_search import PastSearch
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.projections.vectors.freshness import Freshness, WaitIndexed
@@ -132,4 +132,9 @@ class HybridSearch:
             and is_visible(row, hiding)
             and is_current(row, self._clock())
             and (question.where is None or question.where.holds(read_metadata(row)))
+            and _is_in_periods(cast("MemoryRow", row), question.periods)
         ]
+
+
+def _is_in_periods(row: MemoryRow, periods: Sequence[Period] | None) -> bool:
+    return periods is None or any(start <= date_memory(row) < end for start, end in periods)

@@ -56,12 +56,6 @@ class Provenance:
                 found.append(row)
         return found[1:]
 
-    async def find_outdated(self, tenant: str, messages: Iterable[MessageRow]) -> set[str]:
-        """Return the ids of messages that a retired memory cites, from the pieces of these messages."""
-        pieces = {tuple(list_pieces(row)): row for row in messages}
-        learned = [memory for row in pieces.values() for memory in await self.find_learned(tenant, row)]
-        return {cited for memory in learned if memory.get("retired") for cited in memory["learned"]["cites"]}
-
     async def find_superseded(self, tenant: str, agent: str, user: str, *, limit: int) -> Sequence[MemoryRow]:
         """Return an owner's newest memories that were replaced, and those that were removed, `limit` of each."""
         partition = partition_of(slot_of(tenant, agent, user), self.partitions)

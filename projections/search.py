@@ -11,6 +11,7 @@ from mnemolog.domain.ports.search import (
     MessageAnswer,
     MessageQuestion,
     PastMoment,
+    Period,
     SearchAnswer,
     SearchQuestion,
 )
@@ -19,9 +20,12 @@ from mnemolog.domain.values.ids import partition_of, slot_of
 from mnemolog.projections.embedding.query_batcher import LazyEncoding, QueryBatcher
 from mnemolog.projections.finding import HybridSearch
 from mnemolog.projections.recall.message_search import MessageSearch
+from mnemolog.projections.recall.message_table import MessageTable
 from mnemolog.projections.recall.query import keep_ends
+from mnemolog.projections.recall.topic import Topic, read_topic
 from mnemolog.projections.vectors.freshness import WaitIndexed
 
+_ALL_TIMES = Period(-(1 << 62), 1 << 62)
 _EMBEDDED_QUERY = 1_000
 """Characters of a query for messages that are embedded. Such a query is often a whole message."""
 
@@ -66,16 +70,22 @@ class ScopedSearch:
 
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
         """Return the best messages for a query."""
-        query = self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
-        return await self._messages.find(self._find_partition(scope), scope, question, query)
+        partition, query = self._find_partition(scope), self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
+        topic = await self._messages.read_topic(partition, scope, question)
+        return await self._messages.find(partition, scope, question, topic, query)
 
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
-        """Return the best memories and the best messages."""
+        """Return the best memories and the best messages, of the kinds that the question includes."""
         partition, query = self._find_partition(scope), self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
-        return await asyncio.gather(
-            self._memories.find(partition, scope, SearchQuestion(question.text, limit=question.limit), query),
-            self._messages.find(partition, scope, question, query),
-        )
+        if "messages" not in question.include:
+            of_memories = _ask_for_memories(question, read_topic(question, MessageTable()))
+            return await self._memories.find(partition, scope, of_memories, query), MessageAnswer([])
+        topic = await self._messages.read_topic(partition, scope, question)
+        messages = self._messages.find(partition, scope, question, topic, query)
+        if "memories" not in question.include:
+            return SearchAnswer([]), await messages
+        memories = self._memories.find(partition, scope, _ask_for_memories(question, topic), query)
+        return await asyncio.gather(memories, messages)
 
     def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet, as far as this process knows, or ""."""
@@ -86,3 +96,16 @@ class ScopedSearch:
 
     def _encode(self, text: str) -> LazyEncoding:
         return LazyEncoding(self._queries, text, self._wait)
+
+
+def _ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion:
+    """Return the search for the memories of a context. Only a caller's threshold limits their similarity."""
+    since = _ALL_TIMES.start if question.since is None else question.since
+    until = _ALL_TIMES.end if question.until is None else question.until
+    periods = [
+        Period(max(start, since), min(end, until)) for start, end in (topic.periods if topic.selects else [_ALL_TIMES])
+    ]
+    threshold = None if topic.selects else question.threshold or None
+    return SearchQuestion(
+        question.text, where=question.where, threshold=threshold, limit=question.limit, periods=periods, distinct=True
+    )

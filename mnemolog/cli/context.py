@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import argparse
 import sys
+from datetime import datetime
 
 from mnemolog.cli.memories import (
     add_owner_options,
     find_owner,
     open_existing,
+    parse_object,
     print_json,
     print_row,
     warn_of_missing,
@@ -17,11 +19,29 @@ from mnemolog.cli.terminal.options import parse_count
 from mnemolog.domain.text_files import text_of
 from mnemolog.runtime.settings.settings import Settings
 
+_PASSED_ON = ("budget", "threshold", "where", "since", "until", "include", "also")
+
 
 def add_context(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog context`."""
     parser.add_argument("query", metavar="QUERY", help="the question; - reads standard input")
     parser.add_argument("--budget", type=parse_count, default=1_000, help="the most tokens (default 1000)")
+    parser.add_argument(
+        "--conversation", metavar="NAME", help="the chat that goes on; a follow-up continues its request"
+    )
+    parser.add_argument(
+        "--threshold", type=float, help="the least similarity, 0 to 1 (default: the model's own limits)"
+    )
+    parser.add_argument("--where", type=parse_object, metavar="JSON", help="a condition on the metadata")
+    parser.add_argument("--since", metavar="WHEN", help="only what was said from this day or time on (ISO 8601)")
+    parser.add_argument("--until", metavar="WHEN", help="only what was said up to this day or time (ISO 8601)")
+    parser.add_argument("--include", action="append", choices=("memories", "messages"), help="only this kind")
+    parser.add_argument("--also", action="append", metavar="AGENT", help="a further agent; may be repeated")
+    parser.add_argument(
+        "--now",
+        metavar="TIME",
+        help="as in 2026-03-09T19:30[Europe/Berlin] (default: this machine's time and zone)",
+    )
     add_owner_options(parser)
     parser.set_defaults(run=run)
 
@@ -29,12 +49,19 @@ def add_context(parser: argparse.ArgumentParser) -> None:
 def run(settings: Settings, options: argparse.Namespace) -> int:
     """Print the context."""
     query = text_of(sys.stdin.buffer.read()) if options.query == "-" else options.query
+    arguments = {name: getattr(options, name) for name in _PASSED_ON}
+    arguments["now"] = options.now or datetime.now().astimezone()
     with open_existing(settings, options) as memory:
-        context = memory.context(query, budget=options.budget, **find_owner(options))
+        if options.conversation is None:
+            context = memory.context(query, **arguments, **find_owner(options))
+        else:
+            context = memory.conversation(options.conversation, **find_owner(options)).context(query, **arguments)
     if options.json:
         print_json(context)
     else:
         for line in context.text.splitlines():
             print_row(line)
     warn_of_missing(context.missing)
+    if context.pinned_omitted:
+        sys.stderr.write(f"mnemolog: pinned memories without room: {context.pinned_omitted:,}; raise --budget\n")
     return 0

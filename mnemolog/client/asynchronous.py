@@ -6,8 +6,8 @@ import asyncio
 import builtins
 import os
 import time
-from collections.abc import Callable, Mapping, Sequence
-from datetime import date
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import date, datetime
 from functools import partial
 from itertools import count
 from types import TracebackType
@@ -310,15 +310,16 @@ class AsyncMemory:
         until: str | date | None = None,
         limit: int = 10,
         prefer_user: bool = True,
+        now: datetime | str | None = None,
     ) -> MessageHits:
         """Search what a person and an agent have said, best first. `since` and `until` are times or days, included.
 
         The first search of a long history uses words only, while the messages are embedded; `missing` counts them.
         """
         among = {"user": user, "agent": agent, "conversation": conversation, "since": since, "until": until}
-        return await self.send(recall.search_messages(query, limit=limit, prefer_user=prefer_user, **among))
+        return await self.send(recall.search_messages(query, limit=limit, prefer_user=prefer_user, now=now, **among))
 
-    async def context(
+    async def context(  # noqa: PLR0913 -- what can be asked for, by name
         self,
         query: str,
         *,
@@ -326,11 +327,22 @@ class AsyncMemory:
         agent: Name = "assistant",
         budget: int = 1_000,
         prefer_user: bool = True,
+        threshold: float | None = None,
+        where: Mapping[str, Any] | None = None,
+        since: str | date | None = None,
+        until: str | date | None = None,
+        include: Iterable[recall.Included] | None = None,
+        also: Iterable[Name] | None = None,
+        now: datetime | str | None = None,
     ) -> Context:
-        """Return the memories and earlier messages that fit a query, as text of at most `budget` tokens."""
-        return await self.send(
-            recall.get_context(query, user=user, agent=agent, budget=budget, prefer_user=prefer_user)
-        )
+        """Return the memories and earlier messages that fit a query, as text of at most `budget` tokens.
+
+        Small talk gets only pinned memories. `threshold` is the least similarity, in place of the model's own limits;
+        0 lifts them. `also` names further agents of the person. "Yesterday" is counted from `now`, in its zone.
+        """
+        filters = {"threshold": threshold, "where": where, "since": since, "until": until, "include": include}
+        options = {"budget": budget, "prefer_user": prefer_user, "also": also, "now": now}
+        return await self.send(recall.get_context(query, user=user, agent=agent, **options, **filters))
 
     async def answers(self, id: Name) -> builtins.list[Message]:  # noqa: A002
         """Return the messages that were added with this memory, or message, in `given`. Raises NotFound."""
@@ -416,12 +428,28 @@ class AsyncConversation:
         about = {"name": name, "title": title, "given": given, "metadata": metadata, "created": created}
         return requests.get_only(await self.add_many([{"role": role, "text": text, **about}]))
 
-    async def context(
-        self, query: str, *, budget: int = 1_000, skip_last: int = 10, prefer_user: bool = True
+    async def context(  # noqa: PLR0913 -- what can be asked for, by name
+        self,
+        query: str,
+        *,
+        budget: int = 1_000,
+        skip_last: int = 10,
+        prefer_user: bool = True,
+        threshold: float | None = None,
+        where: Mapping[str, Any] | None = None,
+        since: str | date | None = None,
+        until: str | date | None = None,
+        include: Iterable[recall.Included] | None = None,
+        also: Iterable[Name] | None = None,
+        now: datetime | str | None = None,
     ) -> Context:
-        """Like `Memory.context`, without this conversation's `skip_last` messages, which a prompt has anyway."""
-        options = {"budget": budget, "skip_last": skip_last, "prefer_user": prefer_user}
-        return await self._send(recall.get_context(query, conversation=self.name, **options, **self._whose))
+        """Like `Memory.context`, without this conversation's `skip_last` messages, which a prompt has anyway.
+
+        An acknowledgement or a short follow-up is searched with the last real request.
+        """
+        filters = {"threshold": threshold, "where": where, "since": since, "until": until, "include": include}
+        options = {"budget": budget, "skip_last": skip_last, "prefer_user": prefer_user, "also": also, "now": now}
+        return await self._send(recall.get_context(query, conversation=self.name, **options, **filters, **self._whose))
 
     async def add_many(self, messages: Sequence[Mapping[str, Any]]) -> list[Message]:
         """Add messages in this order. Each has `role` and `text`, and what else `add` takes.

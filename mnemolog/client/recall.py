@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import Any, Literal
 
 from mnemolog.client import models
 from mnemolog.client.errors import Invalid
 from mnemolog.client.models import Entry, Given, Json, Message, Page
-from mnemolog.client.requests import PAGE, ClientRequest, Name, make_request
+from mnemolog.client.requests import PAGE, ClientRequest, Name, format_name, make_request
 
 _QUERY_END = 5_000
 """Characters that the server reads at each end of a query."""
@@ -33,7 +33,10 @@ class MessageHits(list[MessageHit]):
 
 @dataclass(frozen=True, slots=True)
 class ContextItem(Given):
-    """A line of a context; `kind` is "memory" or "message". `text` is only a passage if the whole is long."""
+    """A part of a context; `kind` is "memory" or "message". `text` is only a passage if the whole is long.
+
+    An `outdated` message is `corrected_by` the memories with these ids, which are items, too.
+    """
 
     kind: str
     text: str
@@ -42,33 +45,44 @@ class ContextItem(Given):
     name: str | None
     conversation: str | None
     outdated: bool
+    corrected_by: tuple[str, ...] = ()
+    agent: str | None = None
+    pinned: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """`text` for a prompt, empty if nothing is known. `missing` counts what could be searched only by its words."""
+    """`text` for a prompt, empty if nothing is relevant.
+
+    `missing` counts what could be searched only by its words, and `pinned_omitted` the pinned memories without room.
+    """
 
     text: str
     items: list[ContextItem]
     tokens: int
     missing: int
+    pinned_omitted: int = 0
 
     def __str__(self) -> str:
         """Return the text, so that a context can stand in an f-string."""
         return self.text
 
 
+Included = Literal["memories", "messages"]
 Sources = Context | Iterable[Entry | Message | Given | Mapping[str, Any]]
 """What the writer of an answer was given: a context, results of searches, or mappings of `id` and `version`."""
 
 
-def search_messages(query: str, **arguments: Any) -> ClientRequest[MessageHits]:
+def search_messages(query: str, *, now: datetime | str | None = None, **arguments: Any) -> ClientRequest[MessageHits]:
     """Search messages."""
-    return make_request("recall.search_messages", _parse_hits, query=_shorten(query), **arguments)
+    return make_request("recall.search_messages", _parse_hits, query=_shorten(query), now=_format_now(now), **arguments)
 
 
 def get_context(query: str, **arguments: Any) -> ClientRequest[Context]:
     """Return the context for a turn."""
+    arguments["now"] = _format_now(arguments.get("now"))
+    arguments["include"] = _list_names("include", arguments.get("include"))
+    arguments["also"] = _list_names("also", arguments.get("also"))
     return make_request("recall.context", _parse_context, query=_shorten(query), **arguments)
 
 
@@ -111,6 +125,21 @@ def _list_sources(given: object) -> list[Json]:
             raise Invalid(message)
 
 
+def _format_now(now: object) -> object:
+    """Add the name of the zone, which tells when its clocks change. A time without a zone is this machine's."""
+    if not isinstance(now, datetime):
+        return now
+    zone = getattr(now.tzinfo, "key", None) or getattr(now.tzinfo, "zone", None)  # of zoneinfo, or of pytz
+    return (now if now.tzinfo else now.astimezone()).isoformat() + (f"[{zone}]" if zone else "")
+
+
+def _list_names(argument: str, names: object) -> list[str] | None:
+    if names is None:
+        return None
+    many = names if isinstance(names, Iterable) and not isinstance(names, str | bytes) else [names]
+    return [format_name(argument, name) for name in many]
+
+
 def _shorten(query: object) -> object:
     too_long = isinstance(query, str) and len(query) > 2 * _QUERY_END
     return f"{str(query)[:_QUERY_END]} {str(query)[-_QUERY_END:]}" if too_long else query
@@ -122,6 +151,12 @@ def _parse_hits(body: Json) -> MessageHits:
 
 
 def _parse_context(body: Json) -> Context:
-    items = [one | {"created": datetime.fromisoformat(one["created"])} for one in body["items"]]
-    parsed = [ContextItem(**{name: one[name] for name in ContextItem.__dataclass_fields__}) for one in items]
-    return Context(body["text"], parsed, body["tokens"], body["missing"])
+    items = [_parse_item(item) for item in body["items"]]
+    return Context(body["text"], items, body["tokens"], body["missing"], body.get("pinned_omitted", 0))
+
+
+def _parse_item(body: Json) -> ContextItem:
+    """An older server sends fewer fields, and a newer one may send more."""
+    fields = {name: body[name] for name in ContextItem.__dataclass_fields__ if name in body}
+    fields |= {"created": datetime.fromisoformat(body["created"]), "corrected_by": tuple(body.get("corrected_by", ()))}
+    return ContextItem(**fields)

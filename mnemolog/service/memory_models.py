@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, NotRequired, Self
 
-from pydantic import Field, model_validator
+from pydantic import AfterValidator, Field, model_validator
 from typing_extensions import TypedDict
 
 from mnemolog.domain.aggregates.memory import Why
@@ -27,6 +27,7 @@ from mnemolog.service.models import (
     parse_metadata,
 )
 from mnemolog.service.paging import DEFAULT_LIMIT, Cursor, Limit
+from mnemolog.service.recall_times import extend_day
 
 Key = Annotated[Identifier | None, Field(description="the caller's own name for the memory")]
 Expected = Annotated[int | None, Field(ge=0, description="the version that the caller has read, 0 for none")]
@@ -43,7 +44,9 @@ class NewEntry(RequestModel):
     text: Text
     metadata: Json | None = None
     created: StoredInstant | None = None
-    expires: Expiry | None = Field(default=None, description="when the memory retires by itself")
+    expires: Annotated[Expiry, AfterValidator(extend_day)] | None = Field(
+        default=None, description="when the memory retires by itself; a day lasts to its end, in UTC"
+    )
     conversation: Identifier | None = Field(default=None, description="in which it is written; its undo covers it")
     pinned: bool = Field(default=False, description="part of every context; under a key, left out keeps the pin")
 

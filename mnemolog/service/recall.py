@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Collection
-from datetime import date
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from operator import attrgetter
 
-from mnemolog.domain.ports.queries import MemoryRow, MessageRow, get_version
-from mnemolog.domain.ports.search import MessageQuestion, RankedMemory, RankedMessage
+from mnemolog.domain.aggregates.message import GIVEN_LIMIT
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, get_version
+from mnemolog.domain.ports.search import MessageAnswer, MessageQuestion, RankedMessage, SearchAnswer
 from mnemolog.domain.ports.storage import Scope
-from mnemolog.domain.values.times import DAY, from_text, to_text
-from mnemolog.projections.recall.context import Line, pack_context
+from mnemolog.domain.speech import extract_speech, strip_machinery
+from mnemolog.domain.values.times import to_text
+from mnemolog.projections.recall.context import Block, Candidates, Line, pack_context
+from mnemolog.projections.recall.memory_ranking import date_memory
 from mnemolog.projections.recall.query import keep_ends
+from mnemolog.projections.recall.wording import Turn, continue_request, may_continue
 from mnemolog.service.context import Context
 from mnemolog.service.conversation_models import Message
-from mnemolog.service.errors import invalid_argument
+from mnemolog.service.memories import parse_where
+from mnemolog.service.outdated import find_corrections
 from mnemolog.service.recall_models import (
     ContextItem,
     ContextRequest,
@@ -24,13 +30,18 @@ from mnemolog.service.recall_models import (
     MessageSearchRequest,
     TurnContext,
 )
+from mnemolog.service.recall_times import resolve_now, resolve_range
 from mnemolog.service.use_case import UseCases, use_case
 
-_LINE_TOKENS, _FEWEST, _MOST = 16, 10, 100
+_LINE_TOKENS, _FEWEST, _MOST = 20, 10, 100
 """For a context, a candidate of each kind is read for every so many tokens of the budget, within these limits."""
 _LONGEST_QUERY = 10_000
+_EARLIER_MESSAGES = 50
+"""How far back a follow-up looks for its request."""
 _DEVIATIONS = 8
 """The scale on which a ranking's scores are mapped to 0..1."""
+
+Corrections = Mapping[str, Sequence[MemoryRow]]
 
 
 class Recall(UseCases):
@@ -40,13 +51,12 @@ class Recall(UseCases):
     async def search_messages(self, ctx: Context, request: MessageSearchRequest) -> MessageHits:
         """Search the messages between an agent and a person, best first."""
         scope = Scope(ctx.tenant, request.agent, ctx.principal.require_user(request.user))
-        since = None if request.since is None else from_text(request.since)
-        until = None if request.until is None else _find_end(request.until)
-        if since is not None and until is not None and since >= until:
-            detail = "must not be after `until`"
-            raise invalid_argument(detail, "since")
+        now = resolve_now(request.now, self.ports.clock())
+        since, until = resolve_range(request.since, request.until, now.tzinfo)
         query = keep_ends(request.query, _LONGEST_QUERY)
-        question = MessageQuestion(query, request.limit, request.conversation, since, until, request.prefer_user)
+        question = MessageQuestion(
+            query, request.limit, request.conversation, since, until, request.prefer_user, now=now
+        )
         hits, missing = await self.ports.search.find_messages(scope, question)
         self._record(ctx, scope, query, len(hits))
         items = [MessageHit.from_row(row, score=0.5 + math.atan(score / _DEVIATIONS) / math.pi) for row, score in hits]
@@ -55,69 +65,138 @@ class Recall(UseCases):
     @use_case()
     async def context(self, ctx: Context, request: ContextRequest) -> TurnContext:
         """Return the memories and earlier messages that fit a query, as text for a prompt."""
-        scope = Scope(ctx.tenant, request.agent, ctx.principal.require_user(request.user))
-        query = keep_ends(request.query, _LONGEST_QUERY)
+        user = ctx.principal.require_user(request.user)
+        scopes = [Scope(ctx.tenant, agent, user) for agent in dict.fromkeys([request.agent, *request.also])]
+        now = resolve_now(request.now, self.ports.clock())
+        since, until = resolve_range(request.since, request.until, now.tzinfo)
+        query = keep_ends(strip_machinery(request.query), _LONGEST_QUERY)
+        searched = await self._choose_query(scopes[0], query, request)
         question = MessageQuestion(
-            query,
+            searched or "",
             limit=min(max(request.budget // _LINE_TOKENS, _FEWEST), _MOST),
+            since=since,
+            until=until,
             prefer_user=request.prefer_user,
             ongoing=request.conversation,
             skip_last=request.skip_last,
-            neighbours=True,
+            now=now,
+            where=parse_where(request.where),
+            for_prompt=True,
+            threshold=request.threshold,
+            include=request.include,
         )
-        memories, messages = await self.ports.search.find_both(scope, question)
-        memory_rows = {hit.memory["id"]: hit.memory for hit in memories.hits}
-        message_rows = {hit.message["id"]: hit.message for hit in messages.hits}
-        outdated = await self.ports.provenance.find_outdated(ctx.tenant, message_rows.values())
-        block = await asyncio.to_thread(
-            pack_context,
-            query,
-            [_make_memory_line(hit) for hit in memories.hits],
-            [_make_message_line(hit, outdated) for hit in messages.hits],
-            request.budget,
+        answers = await self._search(scopes, question) if searched else []
+        memories = sorted((hit for answer, _ in answers for hit in answer.hits), key=attrgetter("score"), reverse=True)
+        messages = sorted((hit for _, answer in answers for hit in answer.hits), key=attrgetter("score"), reverse=True)
+        pinned, pinned_unread = await self._read_pinned(scopes, question)
+        corrections = await find_corrections(self.ports, ctx.tenant, [hit.message for hit in messages])
+
+        scores = {hit.memory["id"]: hit.score for hit in memories}
+        pinned.sort(key=lambda row: -scores.get(row["id"], 0.0))  # If not all fit, those that match the query do.
+        candidates = Candidates(
+            [_make_memory_line(row, 0.0) for row in pinned],
+            [_make_memory_line(hit.memory, hit.score) for hit in memories],
+            [_make_message_line(hit, corrections) for hit in messages],
         )
-        items = [
-            _describe_memory(memory_rows[line.id], line)
-            if line.id in memory_rows
-            else _describe_message(message_rows[line.id], line, outdated)
-            for line in block.lines
-        ]
-        self._record(ctx, scope, query, len(items))
+        block = await asyncio.to_thread(pack_context, question.text, candidates, request.budget, now)
+        items = _describe_lines(block, [*pinned, *(hit.memory for hit in memories)], messages, corrections)
+        for scope in scopes:
+            self._record(ctx, scope, query, sum(item.agent == scope.agent for item in items))
         return TurnContext(
-            text=block.text, items=items, tokens=block.tokens, missing=memories.waiting + messages.waiting
+            text=block.text,
+            items=items,
+            tokens=block.tokens,
+            missing=sum(answer.waiting for both in answers for answer in both),
+            pinned_omitted=block.pinned_omitted + pinned_unread,
         )
+
+    async def _choose_query(self, scope: Scope, query: str, request: ContextRequest) -> str | None:
+        """Return what to search for a turn, or None for small talk."""
+        turns = []
+        if request.conversation is not None and may_continue(query):
+            chat = Filter(scope.agent, scope.invoker, request.conversation)
+            rows = await self.ports.queries.latest_messages(scope.tenant, chat, _EARLIER_MESSAGES)
+            speeches = [(extract_speech(row), row["role"]) for row in rows if not row.get("withdrawn")]
+            turns = [Turn(speech, by_assistant=role == "ASSISTANT") for speech, role in speeches if speech]
+        return continue_request(query, turns) or (query if request.threshold == 0 else None)
+
+    async def _search(
+        self, scopes: Sequence[Scope], question: MessageQuestion
+    ) -> list[tuple[SearchAnswer, MessageAnswer]]:
+        """Search each agent. Only the first has the ongoing conversation."""
+        questions = [question, *[replace(question, ongoing=None)] * (len(scopes) - 1)]
+        return await asyncio.gather(*map(self.ports.search.find_both, scopes, questions))
+
+    async def _read_pinned(self, scopes: Sequence[Scope], question: MessageQuestion) -> tuple[list[MemoryRow], int]:
+        """Return the pinned memories, oldest first, and how many more there are than any context can hold."""
+        rows: list[MemoryRow] = []
+        unread = 0
+        for scope in scopes if "memories" in question.include else ():
+            wanted = Filter(scope.agent, scope.invoker, where=question.where, pinned=True)
+            rows += (page := await self.ports.queries.memories(scope.tenant, wanted, 0, GIVEN_LIMIT))
+            if len(page) == GIVEN_LIMIT:
+                unread += max(await self.ports.queries.count_memories(scope.tenant, wanted) - GIVEN_LIMIT, 0)
+        return rows, unread
 
     def _record(self, ctx: Context, scope: Scope, query: str, found: int) -> None:
         self.ports.record_usage(ctx, "search", found, agent=scope.agent, invoker=scope.invoker, query=query)
 
 
-def _find_end(until: str) -> int:
-    """Return the first microsecond after a day or a time."""
-    try:
-        date.fromisoformat(until)
-    except ValueError:
-        return from_text(until) + 1
-    return from_text(until) + DAY
+def _make_memory_line(row: MemoryRow, score: float) -> Line:
+    return Line(row["id"], date_memory(row), row["created"], "memory", row["content"], score)
 
 
-def _make_memory_line(hit: RankedMemory) -> Line:
-    """A corrected memory has the date of the correction, so that it follows the messages that it overrules."""
-    row = hit.memory
-    time = row["updated"] if row["text_version"] else row.get("known", row["created"])
-    return Line(row["id"], time, row["created"], "memory", row["content"], hit.score)
-
-
-def _make_message_line(hit: RankedMessage, outdated: Collection[str]) -> Line:
-    """The role comes first, so that no name can make a message pass for a memory."""
+def _make_message_line(hit: RankedMessage, corrections: Corrections) -> Line:
     row = hit.message
-    speaker = f"{row['role'].lower()} {row.get('name', '')}".strip() + " (outdated)" * (row["id"] in outdated)
-    return Line(row["id"], row.get("said", row["created"]), row["created"], speaker, row["content"], hit.score)
+    return Line(
+        row["id"],
+        row.get("said", row["created"]),
+        row["created"],
+        row["role"].lower(),
+        row["content"],
+        hit.score,
+        chat=(row["agent"], row["group"]),
+        name=row.get("name", ""),
+        outdated=row["id"] in corrections,
+        corrections=[(memory["id"], memory["content"]) for memory in corrections.get(row["id"], ())],
+    )
 
 
-def _describe_memory(row: MemoryRow, line: Line) -> ContextItem:
-    return ContextItem(id=line.id, version=get_version(row), kind="memory", text=line.text, created=to_text(line.time))
+def _describe_lines(
+    block: Block, memories: Sequence[MemoryRow], messages: Sequence[RankedMessage], corrections: Corrections
+) -> list[ContextItem]:
+    """Return an item for each line. A correction without a line of its own follows its message: it was given, too."""
+    memory_rows = {row["id"]: row for row in memories}
+    message_rows = {hit.message["id"]: hit.message for hit in messages}
+    described = {line.id for line in block.lines}
+    items = []
+    for line in block.lines:
+        if line.id in memory_rows:
+            items.append(_describe_memory(memory_rows[line.id], line.text))
+            continue
+        items.append(_describe_message(message_rows[line.id], line))
+        for row in corrections.get(line.id, ()):
+            if row["id"] not in described:
+                described.add(row["id"])
+                items.append(_describe_memory(row, row["content"]))
+    return items
 
 
-def _describe_message(row: MessageRow, line: Line, outdated: Collection[str]) -> ContextItem:
-    fields = Message.from_row(row).model_dump(include={"id", "created", "role", "name", "conversation"})
-    return ContextItem(**fields, version=1, kind="message", text=line.text, outdated=line.id in outdated)
+def _describe_memory(row: MemoryRow, text: str) -> ContextItem:
+    return ContextItem(
+        id=row["id"],
+        version=get_version(row),
+        kind="memory",
+        text=text,
+        created=to_text(date_memory(row)),
+        agent=row["agent"],
+        pinned=bool(row.get("pinned")),
+    )
+
+
+def _describe_message(row: MessageRow, line: Line) -> ContextItem:
+    fields = Message.from_row(row).model_dump(include={"id", "created", "role", "name", "conversation", "agent"})
+    corrections = [identifier for identifier, _ in line.corrections]
+    return ContextItem(
+        **fields, version=1, kind="message", text=line.text, outdated=line.outdated, corrected_by=corrections
+    )

@@ -8,37 +8,56 @@ from pydantic import Field
 
 from mnemolog.domain.values.schema import Instant
 from mnemolog.service.conversation_models import Message, Role
+from mnemolog.service.memory_models import Where
 from mnemolog.service.models import DEFAULT_AGENT, Agent, Identifier, RequestModel, ResultModel, Text, Timestamp, User
 from mnemolog.service.paging import DEFAULT_LIMIT, MAX_LIMIT, Cursor, Limit
+from mnemolog.service.recall_times import Now
+
+_MOST_AGENTS = 8
 
 Kind = Literal["memory", "message"]
 Status = Literal["unchanged", "changed", "retired", "withdrawn", "erased"]
 
 
 class RecallRequest(RequestModel):
-    """A query of any length. With `prefer_user`, the person's messages count more than the assistant's."""
+    """A query of any length. With `prefer_user`, the person's messages count more than the assistant's.
+
+    Only what was said from `since` to `until` is found, both included. A day means all of it, in the zone of `now`.
+    """
 
     query: Text
     user: User = None
     agent: Agent = DEFAULT_AGENT
     prefer_user: bool = True
+    since: Instant | None = None
+    until: Instant | None = None
+    now: Now = None
 
 
 class MessageSearchRequest(RecallRequest):
-    """Which messages to search: those said from `since` to `until`, both included. A day means all of it, in UTC."""
+    """Which messages to search: those said from `since` to `until`, both included, in the zone of `now` or UTC."""
 
     conversation: Identifier | None = None
-    since: Instant | None = None
-    until: Instant | None = None
     limit: Annotated[int, Field(ge=1, le=100)] = 10
 
 
 class ContextRequest(RecallRequest):
-    """What to recall for a turn, in `budget` tokens. The `skip_last` messages of `conversation` are left out."""
+    """What to recall for a turn, in `budget` tokens. The `skip_last` messages of `conversation` are left out.
+
+    `threshold` is the least similarity, in place of the model's own limits; 0 lifts them. `also` names further agents
+    of the same person. Pinned memories are subject only to `where` and `include`.
+    """
 
     budget: Annotated[int, Field(ge=0, le=1_000_000)] = 1_000
     conversation: Identifier | None = None
     skip_last: Annotated[int, Field(ge=0, le=MAX_LIMIT)] = 10
+    threshold: Annotated[float, Field(ge=0, le=1)] | None = None
+    where: Where = None
+    include: Annotated[list[Literal["memories", "messages"]], Field(min_length=1, max_length=2)] = [
+        "memories",
+        "messages",
+    ]
+    also: Annotated[list[Identifier], Field(max_length=_MOST_AGENTS)] = []
 
 
 class AnswerQuery(RequestModel):
@@ -63,7 +82,10 @@ class MessageHits(ResultModel):
 
 
 class ContextItem(ResultModel):
-    """A line of a context: a memory or a message. `text` is only a passage if the whole is long."""
+    """A memory or a message in a context. `text` is only a passage if the whole is long.
+
+    An `outdated` message is `corrected_by` the memories with these ids, which are items, too.
+    """
 
     id: str
     version: int
@@ -74,15 +96,22 @@ class ContextItem(ResultModel):
     name: str | None = None
     conversation: str | None = None
     outdated: bool = False
+    corrected_by: list[str] = []
+    agent: str | None = None
+    pinned: bool = False
 
 
 class TurnContext(ResultModel):
-    """Text for a prompt, and its lines. `missing` counts what could be searched only by its words."""
+    """Text for a prompt, and its items.
+
+    `missing` counts what could be searched only by its words, and `pinned_omitted` the pinned memories without room.
+    """
 
     text: str
     items: list[ContextItem]
     tokens: int
     missing: int
+    pinned_omitted: int = 0
 
 
 class GivenItem(ResultModel):

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from mnemolog.domain.ports.storage import Embedder, QueryText, embedded_part
 from mnemolog.projections.embedding.encoding import Encoding, encode
+from mnemolog.projections.embedding.model_traits import find_traits
 
 _AT_ONCE = 2
 _MOST = 32
@@ -49,7 +50,9 @@ class QueryBatcher:
             task = asyncio.create_task(self._work())
             self._working.add(task)
             task.add_done_callback(self._working.discard)
-        return await mine.encoding
+        encoding = await mine.encoding
+        traits = find_traits(self._embedder.model)
+        return encoding._replace(readable=traits.measure_readable(mine.text), limits=traits.limits)
 
     async def _work(self) -> None:
         """Embed batches until no query waits."""

@@ -1,51 +1,163 @@
-"""Find the days and months that a query names: in English words, or as ISO dates."""
+"""Find the times that a query names, in the languages of `languages.py`, counted from a moment in its zone."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from datetime import date, timedelta
+from datetime import date, datetime, time, timedelta
+from functools import cache
+from typing import NamedTuple
 
-_MONTHS = (
-    "january", "february", "march", "april", "may", "june",
-    "july", "august", "september", "october", "november", "december",
-)  # fmt: skip
-_NUMBERS = {name: number for number, month in enumerate(_MONTHS, 1) for name in (month, month[:3])} | {"sept": 9}
-_MONTH = rf"(?P<month>{'|'.join(_NUMBERS)})\b\.?"
-_DAY = r"(?P<day>\d\d?)(?:st|nd|rd|th)?\b"
-_YEAR = r"(?P<year>(?:19|20)\d\d)\b"
-_FORMS = [
-    re.compile(rf"\b{form}", re.ASCII)
-    for form in (
-        rf"{_YEAR}-(?P<month>\d\d)(?:-(?P<day>\d\d))?\b",
-        rf"{_DAY}\.? (?:of )?{_MONTH}(?:,? ?{_YEAR})?",
-        rf"{_MONTH} {_DAY}(?:,? ?{_YEAR})?",
-        rf"{_MONTH},? (?:of )?{_YEAR}",
-        rf"(?:in|during|early|late|mid|last|of)[ -]{_MONTH}",  # alone, "May" and "June" are often no months
-        rf"(?:in|during) {_YEAR}",
-    )
-]
-"""The most exact first. Only the first form that occurs counts."""
-_MOST = 4
+from mnemolog.domain.ports.search import Period
+from mnemolog.domain.values.times import from_datetime
+from mnemolog.projections.recall.languages import ENGLISH, Language
+from mnemolog.projections.words.terms import normalize_text
+
+Days = tuple[date, date]
+"""The first day, and the day after the last."""
+
+_DAY, _WEEK, _MONTH, _YEAR, _WEEKEND = range(5)
+_UNIT_DAYS = (1, 7, 31, 366, 7)
+_SATURDAY = 5
+_DAYS_AGO = {"today": 0, "yesterday": 1, "two_days_ago": 2}
+_OPEN_KINDS = frozenset({"today", "this", "weekday"})
+"""These may mean what is still to come."""
+_MOST_MENTIONS = 4
+_CHINESE_DAYS = {
+    tens + ones: 10 * ten + one
+    for ten, tens in enumerate(("", "十", "二十", "三十"))
+    for one, ones in enumerate(("", *"一二三四五六七八九"))
+    if ten or one
+}
 
 
-def find_periods(query: str, years: Iterable[int]) -> list[tuple[date, date]]:
-    """Return the first day of each named period, and the day after it. A date without a year is in each of `years`."""
+class TimeMentions(NamedTuple):
+    """The times that a query names, and the `rest` of it.
+
+    Each of `choices` is one mention, as the periods that it may mean, oldest first: a date without a year has several.
+    `last_time` means the previous conversation. `is_past` is False if a mention may mean what is still to come.
+    """
+
+    choices: Sequence[Sequence[Period]]
+    rest: str
+    last_time: bool = False
+    is_past: bool = True
+
+
+class _Grammar:
+    """The patterns of a language, compiled."""
+
+    def __init__(self, language: Language) -> None:
+        self._spaced = language.spaced
+        lists = {"count": language.counts, "unit": language.units, "weekday": language.weekdays}
+        self.numbers = {name: _number_forms(entries) for name, entries in (lists | {"month": language.months}).items()}
+        self._groups = {name: "|".join(sorted(forms, key=len, reverse=True)) for name, forms in self.numbers.items()}
+        self._groups["count"] += r"|\d{1,3}"
+        self._groups |= {"day": r"\d\d?", "number": r"\d\d?", "year": r"(?:19|20)\d\d"}
+        if not language.spaced:
+            self._groups["day"] += "|" + "|".join(sorted(_CHINESE_DAYS, key=len, reverse=True))
+        self.dates = [self._compile(pattern) for pattern in language.dates]
+        self.times = {kind: self._compile(pattern) for kind, pattern in language.times.items()}
+
+    def _compile(self, pattern: str) -> re.Pattern[str]:
+        filled = re.sub(r"<(\w+)>", lambda name: f"(?P{name[0]}{self._groups[name[1]]})", normalize_text(pattern))
+        # Not `\b`, which finds no end of an ISO date among Chinese characters.
+        return re.compile(rf"(?<![a-z\d])(?:{filled})(?![a-z\d])" if self._spaced else rf"(?<!\d)(?:{filled})")
+
+
+_load_grammar = cache(_Grammar)
+
+
+def _number_forms(entries: str) -> dict[str, int]:
+    forms = enumerate(normalize_text(entries).split())
+    return {form.replace("_", " "): number for number, entry in forms for form in entry.split("/")}
+
+
+def find_times(query: str, languages: Iterable[Language], now: datetime, years: Sequence[int]) -> TimeMentions:
+    """Return the dates that a query names or, without any, its relative times. A date may be in any of `years`."""
+    text = " ".join(normalize_text(query).replace("\u2019", "'").split())
+    grammars = [_load_grammar(language) for language in dict.fromkeys([*languages, ENGLISH])]
+    forms = [(form, grammar) for grammar in grammars for form in grammar.dates]
+    for form, grammar in sorted(forms, key=lambda one: "day" not in one[0].groupindex):
+        matches = list(form.finditer(text))[:_MOST_MENTIONS]
+        choices = [periods for match in matches if (periods := _read_date(match, grammar, now, years))]
+        if choices:
+            rest = form.sub(" ", text)
+            for other in grammars:  # "on Monday, 8 May"
+                rest = other.times["weekday"].sub(" ", rest)
+            return TimeMentions(choices, rest, is_past=all(match.groupdict().get("year") for match in matches))
+    return _find_relative_times(text, grammars, now)
+
+
+def _find_relative_times(text: str, grammars: Sequence[_Grammar], now: datetime) -> TimeMentions:
+    choices = []
+    kinds = set()
+    for grammar in grammars:
+        for kind, form in grammar.times.items():
+            for match in list(form.finditer(text))[:_MOST_MENTIONS]:
+                kinds.add(kind)
+                if kind not in {"future", "last_time"}:
+                    with suppress(ValueError, OverflowError):  # before the year 1
+                        choices.append([_to_period(_count_back(kind, match, grammar, now.date()), now)])
+            if kind in kinds:  # What a pattern has taken is not read again. A time to come stays as a subject.
+                text = form.sub(" upcoming " if kind == "future" else " ", text)
+    return TimeMentions(choices, text, "last_time" in kinds, is_past=kinds.isdisjoint(_OPEN_KINDS))
+
+
+def _read_date(match: re.Match[str], grammar: _Grammar, now: datetime, years: Sequence[int]) -> list[Period]:
+    parts = {name: value for name, value in match.groupdict().items() if value}
+    month = grammar.numbers["month"][parts["month"]] + 1 if "month" in parts else int(parts.get("number", -1))
     periods = []
-    for form in _FORMS:
-        for match in list(form.finditer(query.lower()))[:_MOST]:
-            parts = match.groupdict()
-            for year in [int(parts["year"])] if parts.get("year") else years:
-                with suppress(ValueError, OverflowError):  # such as 30 February
-                    periods.append(_make_period(year, parts.get("month"), parts.get("day")))
-        if periods:
-            break
+    for year in [int(parts["year"])] if "year" in parts else years:
+        with suppress(ValueError, OverflowError):  # such as 30 February
+            if "day" in parts:
+                days = _span(date(year, month, _CHINESE_DAYS.get(parts["day"]) or int(parts["day"])), 1)
+            else:
+                days = _find_unit(date(year, abs(month), 1), _YEAR if month < 0 else _MONTH, 0)
+            periods.append(_to_period(days, now))
     return periods
 
 
-def _make_period(year: int, month: str | None, day: str | None) -> tuple[date, date]:
-    if month is None:
-        return date(year, 1, 1), date(year + 1, 1, 1)
-    first = date(year, _NUMBERS.get(month) or int(month), int(day or 1))
-    return first, first + timedelta(1) if day else (first + timedelta(31)).replace(day=1)
+def _count_back(kind: str, match: re.Match[str], grammar: _Grammar, today: date) -> Days:
+    """Return the days that a relative time means."""
+    parts = {name: value for name, value in match.groupdict().items() if value}
+    if kind in _DAYS_AGO:
+        return _span(today - timedelta(_DAYS_AGO[kind]), 1)
+    if "weekday" in parts:
+        days_since = today.weekday() - grammar.numbers["weekday"][parts["weekday"]]
+        back = days_since + 7 if kind == "weekday_of_last_week" else days_since % 7 or 7
+        return _span(today - timedelta(back), 1)
+    unit = grammar.numbers["unit"][parts["unit"]]
+    written = parts.get("count", "0" if kind == "this" else "1")
+    count = int(written) if written.isdigit() else grammar.numbers["count"][written] + 1
+    if kind == "recent" and unit != _WEEKEND:
+        return today - timedelta(count * _UNIT_DAYS[unit]), today + timedelta(1)
+    if kind == "ago" and unit == _WEEK:  # Nobody counts calendar weeks.
+        return _span(today - timedelta(7 * count + 3), 7)
+    return _find_unit(today, unit, count)
+
+
+def _find_unit(day: date, unit: int, back: int) -> Days:
+    """Return the calendar's day, week, month, year or weekend that lies so many before that of a day."""
+    if unit == _DAY:
+        return _span(day - timedelta(back), 1)
+    if unit == _YEAR:
+        return date(day.year - back, 1, 1), date(day.year - back + 1, 1, 1)
+    if unit == _MONTH:
+        year, month = divmod(12 * day.year + day.month - 1 - back, 12)
+        first = date(year, month + 1, 1)
+        return first, (first + timedelta(31)).replace(day=1)
+    monday = day - timedelta(day.weekday() + 7 * back)
+    if unit == _WEEK:
+        return _span(monday, 7)
+    saturday = monday + timedelta(_SATURDAY)
+    return _span(saturday if saturday <= day else saturday - timedelta(7), 2)
+
+
+def _span(first: date, days: int) -> Days:
+    return first, first + timedelta(days)
+
+
+def _to_period(days: Days, now: datetime) -> Period:
+    return Period(*(from_datetime(datetime.combine(day, time(), now.tzinfo)) for day in days))

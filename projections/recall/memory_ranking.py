@@ -14,10 +14,11 @@ from typing import NamedTuple
 
 import numpy as np
 
+from mnemolog.domain.ports.queries import MemoryRow
 from mnemolog.domain.ports.search import RankedMemory, SearchQuestion
 from mnemolog.domain.ports.storage import VectorHit, meets_threshold
 from mnemolog.projections.embedding.encoding import Encoding
-from mnemolog.projections.recall.query import weigh_query
+from mnemolog.projections.recall.query import fold_text, weigh_query
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.owners import TextVersion, WordMatches
 from mnemolog.projections.words.scoring import TermIndex, select_best
@@ -76,6 +77,7 @@ class MemoryRanking:
             hits: list[RankedMemory] = []
             for at in range(0, len(candidates), wanted):
                 hits += await self._read_hits(candidates[at : at + wanted])
+                hits = _keep_newest_copies(hits) if self._question.distinct else hits
                 if len(hits) >= limit:
                     return hits[:limit]
             if exhausted:
@@ -107,7 +109,8 @@ class MemoryRanking:
         cosines = dict(near) if vector is query.vector else {}
         cosines |= await self._compare(query.vector, [name for name in names if name not in cosines])
         # For those found by words alone, the plain cosine stands in: that saves a third call of the index.
-        farthest, share = min(near.values(), default=1.0), WEIGHTS.memory_meaning
+        farthest = min(near.values(), default=1.0)
+        share = WEIGHTS.memory_meaning * max(query.readable, WEIGHTS.least_readable)
         meaning = {name: min(cosine, farthest) for name, cosine in cosines.items()} | near
         return [
             Candidate(name, share * meaning.get(name, 0) + (1 - share) * self._score_words(name), cosines.get(name))
@@ -154,6 +157,20 @@ class MemoryRanking:
     def _score_words(self, name: TextVersion) -> float:
         place = self._words.place(name)
         return 0.0 if place is None else float(self._words.scores[place])
+
+
+def date_memory(row: MemoryRow) -> int:
+    """Return when a memory was first known or, so that it follows the messages that it overrules, corrected (µs)."""
+    return row["updated"] if row["text_version"] else row.get("known", row["created"])
+
+
+def _keep_newest_copies(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
+    """Return the newest of equal texts, in the place of the first."""
+    newest: dict[str, RankedMemory] = {}
+    for hit in hits:
+        text = fold_text(hit.memory["content"])
+        newest[text] = max(newest.get(text, hit), hit, key=lambda one: date_memory(one.memory))
+    return list(newest.values())
 
 
 def _index_by_name(hits: Sequence[VectorHit]) -> Cosines:

@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from operator import itemgetter
 
 import numpy as np
 
@@ -40,7 +41,8 @@ class MessageIndex:
 
     def _clear(self) -> None:
         self._table = MessageTable()
-        self._last: tuple[int, str] | None = None
+        self._last_time = self._last_ordinal = -1
+        """Times never fall, but may be equal. Only the position in the slot tells which rows are new."""
         self._count = 0
         """How many rows were read, also those that are not searched."""
         self._loaded = 0
@@ -78,7 +80,8 @@ class MessageIndex:
         """Add the new messages to the table. If any of the others is gone, clear it and return False."""
         store, partition, scope = self._store, self._partition, self._scope
         hidden_below = (await erased_owners(store, [partition], scope.tenant)).get((scope.agent, scope.invoker), 0)
-        new = await store.page(partition, self._index, after=self._last)
+        page = await store.page(partition, self._index, after=(self._last_time, "") if self._count else None)
+        new = sorted((row for _, _, row in page if row["ordinal"] > self._last_ordinal), key=itemgetter("ordinal"))
         # Counted afterwards, so that messages that are added meanwhile cannot look like erased ones.
         lost = await store.count(partition, self._index) < self._count + len(new)
         if self._count and (lost or hidden_below > self._hidden_below):
@@ -86,13 +89,14 @@ class MessageIndex:
             return False
         self._hidden_below = hidden_below
         if new:
-            rows = [row for _, _, row in new if row["ordinal"] >= hidden_below]
+            rows = [row for row in new if row["ordinal"] >= hidden_below]
             try:
                 await asyncio.to_thread(self._table.extend, rows)
             except BaseException:
                 self._clear()  # after a cancellation, the thread goes on changing that table
                 raise
-            self._last, self._count = new[-1][:2], self._count + len(new)
+            self._last_time, self._last_ordinal = page[-1][0], new[-1]["ordinal"]
+            self._count += len(new)
         return True
 
     # ---- vectors; a `table` is the open one --------------------------------------------------------------------------

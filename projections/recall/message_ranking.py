@@ -4,6 +4,7 @@
 2. Neighbours: a message gains from those around it, as "In Lisbon" does from "Where do you live?".
 3. Priors: the speaker and the date that the query names, the length, the role, the conversation's best match.
 4. Late interaction, for the first candidates: each token of the query is matched with the nearest of the message.
+5. Selection (`selection`): equal texts count once, and a prompt gets only what is relevant.
 
 Neighbours are mixed in at the time of the search, so nothing that is stored of a message comes from another.
 """
@@ -11,57 +12,76 @@ Neighbours are mixed in at the time of the search, so nothing that is stored of 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from datetime import date
+from collections.abc import Collection, Mapping, Sequence
+from copy import copy
 
 import numpy as np
+from numpy.typing import NDArray
 
-from mnemolog.domain.ports.search import MessageQuestion
+from mnemolog.domain.ports.search import MessageQuestion, Period
 from mnemolog.domain.values.times import DAY
 from mnemolog.projections.embedding.encoding import Encoding
-from mnemolog.projections.recall.dates import find_periods
+from mnemolog.projections.embedding.model_traits import NO_LIMITS, Limits
 from mnemolog.projections.recall.message_table import NEXT, NONE, PREVIOUS, Mask, MessageTable, Places
 from mnemolog.projections.recall.query import weigh_query
+from mnemolog.projections.recall.selection import Evidence, find_best_of_copies, find_relevant, number_copies
+from mnemolog.projections.recall.shared_words import find_rare_words, find_shared_words
 from mnemolog.projections.recall.token_vectors import match_tokens
+from mnemolog.projections.recall.topic import Topic, mark_periods
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.scoring import Scores
 from mnemolog.projections.words.terms import normalize_text
 
-_EPOCH = date(1970, 1, 1)
-_YEARS = 30
-"""How many years before the newest message a date without a year is looked for."""
 _ROUNDING = 1e-6
 
 
 class MessageRanking:
-    """One search: stages 1 to 3 when it is made, then `rescore` with the tokens that it needs, then `best`."""
+    """One search: stages 1 to 3 when it is made, then `rescore` with the tokens that it needs, then `best`.
 
-    def __init__(self, table: MessageTable, question: MessageQuestion, encoding: Encoding | None) -> None:
+    The table may grow afterwards; the ranking keeps to the messages that it had.
+    """
+
+    def __init__(self, table: MessageTable, question: MessageQuestion, topic: Topic, encoding: Encoding | None) -> None:
         """Without an encoding, only words are used."""
-        self._question, self._neighbours = question, table.neighbours
-        self._query = weigh_query(encoding, table.texts) if encoding and table.embedded.any() else None
-        self._wanted = table.select(question)
+        self._question = question
+        self._table = table = copy(table)  # Growing replaces its arrays.
+        encoding = encoding if table.embedded.any() else None
+        self._query = weigh_query(encoding, table.texts) if encoding else None
+        self._readable = max(encoding.readable, WEIGHTS.least_readable) if encoding else 0.0
         self._identical = table.hash == hash(question.text)
         self._trust = min(len(table) / WEIGHTS.full_priors, 1.0) ** 0.5
         self._recent = table.find_recent(question)
+        self._in_period = mark_periods(table.time, topic.periods)
 
         words = table.texts.scores(question.text)
         cosines = table.cosines(self._query.vector) if self._query else None
-        own = score_text(words, cosines, table.embedded, ~self._recent)
+        own = score_text(words, cosines, table.embedded, ~self._recent, WEIGHTS.message_meaning * self._readable)
         self._text = standardise(own + self._trust * score_neighbours(table, own))
         priors = self._trust * (score_speaker(table, question.text) + score_form(table, question))
-        scores = self._text + priors + score_date(table, question.text)
+        scores = self._text + priors + score_periods(table.time, topic.periods)
         scores += self._trust * score_conversation(table, scores)
 
+        self._wanted = table.select(question)
+        self._evidence: Evidence | None = None
         matched = (words > 0) | self._identical | (table.embedded if self._query else False)
-        self._scores: Scores = np.where(self._wanted & matched, scores, -np.inf)
-        self._candidates = _select_top(self._scores, WEIGHTS.candidates)
+        if topic.selects:
+            scores += np.ptp(scores) * self._in_period
+            matched |= self._in_period
+            self._wanted &= self._in_period | (not question.for_prompt)
+        elif question.for_prompt and question.threshold != 0:
+            self._evidence = gather_evidence(table, question.text, topic.subject, encoding)
+        model_limits = encoding.limits if encoding else NO_LIMITS
+        self._limits = model_limits if question.threshold is None else Limits(question.threshold, question.threshold)
+        self._scores: Scores = np.where(matched, scores, -np.inf)
+        # Copies do not take the places of other candidates.
+        first_copies, _ = self._merge_copies(np.where(self._find_allowed(()), self._scores, -np.inf))
+        self._candidates = _select_top(first_copies, WEIGHTS.candidates)
 
     def needs_tokens(self) -> list[int]:
         """Return the messages whose token vectors `rescore` uses: the first candidates and their neighbours."""
         if self._query is None or self._query.tokens is None:
             return []
-        places = np.union1d(self._candidates, self._neighbours[:, self._candidates])
+        places = np.union1d(self._candidates, self._table.neighbours[:, self._candidates])
         return list(places[(places != NONE) & ~self._recent[places]].tolist())
 
     def rescore(self, tokens: Mapping[int, bytes]) -> None:
@@ -73,20 +93,71 @@ class MessageRanking:
         row_of = np.zeros(len(self._scores) + 1, np.intp)
         row_of[list(tokens)] = range(1, len(matches))
         factors = self._trust * np.array(WEIGHTS.late_neighbours)[:, None, None]
-        nearby = (matches[row_of[self._neighbours[:, candidates]]] * factors).max(axis=0)
+        nearby = (matches[row_of[self._table.neighbours[:, candidates]]] * factors).max(axis=0)
         late = standardise(np.maximum(matches[row_of[candidates]], nearby).sum(axis=1))
         text = self._text[candidates]
-        self._scores[candidates] += WEIGHTS.late * (text.mean() + late * max(text.std(), 1.0) - text)
+        gains = np.zeros(len(self._scores))
+        gains[self._table.text_number[candidates]] = text.mean() + late * max(text.std(), 1.0) - text
+        self._scores += WEIGHTS.late * self._readable * gains[self._table.text_number]
 
-    def best(self, count: int) -> list[tuple[int, float]]:
+    def best(self, count: int, excluded: Collection[int] = ()) -> list[tuple[int, float]]:
         """Return the positions and scores of the best messages. A text that equals the query comes first."""
-        scores = self._scores.copy()
-        scores[self._identical & self._wanted] = scores.max() + _ROUNDING
-        if self._question.neighbours:
-            adjacent = np.append(scores, -np.inf)[self._neighbours[[PREVIOUS, NEXT]]].max(axis=0)
-            scores = np.where(self._wanted, np.maximum(scores, adjacent + WEIGHTS.adjacent), scores)
+        allowed = self._find_allowed(excluded)
+        scores = np.where(allowed, self._scores, -np.inf)
+        scores[self._identical & allowed] = scores.max() + _ROUNDING
+        if self._question.for_prompt:
+            adjacent = np.append(scores, -np.inf)[self._table.neighbours[[PREVIOUS, NEXT]]].max(axis=0)
+            scores = np.where(allowed, np.maximum(scores, adjacent + WEIGHTS.adjacent), scores)
+        scores, further = self._merge_copies(scores)
+        if not self._question.for_prompt and (is_further := np.isfinite(further)).any():
+            lowest = scores[np.isfinite(scores)].min()
+            scores[is_further] = further[is_further] - max(further.max() - lowest, 0) - _ROUNDING
         places = _select_top(scores, count)
         return list(zip(places.tolist(), scores[places].tolist(), strict=True))
+
+    def list_copies(self, places: Sequence[int]) -> list[int]:
+        """Return the messages that could stand for these, the newest first."""
+        numbers = self._table.text_number
+        return list(np.flatnonzero(np.isin(numbers, numbers[places]) & self._wanted)[::-1].tolist())
+
+    def _find_allowed(self, excluded: Collection[int]) -> Mask:
+        allowed = self._wanted.copy()
+        allowed[list(excluded)] = False
+        return allowed if self._evidence is None else find_relevant(self._evidence, self._limits, allowed)
+
+    def _merge_copies(self, scores: Scores) -> tuple[Scores, Scores]:
+        """Return the scores of the messages that stand for their copies, each with the best, and of the others."""
+        table, question = self._table, self._question
+        has_copies = np.zeros(len(scores), bool)
+        has_copies[table.text_number[table.is_repeat]] = True
+        places = np.flatnonzero(has_copies[table.text_number] & np.isfinite(scores))
+        merged, further = scores.copy(), np.full(len(scores), -np.inf)
+        texts = table.text_number[places]
+        best = find_best_of_copies(texts, scores[places])
+        # "Yes" means something else after each question, so a search keeps to the copies that fit.
+        fits = self._in_period[places] if question.for_prompt else scores[places] >= best - WEIGHTS.copy_slack
+        by_person = ~table.by_assistant[places] & question.prefer_user
+        numbers = number_copies(texts, fits, by_person, table.time[places])
+        merged[places] = np.where(numbers == 0, best, -np.inf)
+        further[places] = np.where(numbers == 0, -np.inf, scores[places])
+        # The replies to a daily request differ, and would crowd out the rest just as its copies would.
+        replies = table.neighbours[NEXT, places]
+        is_reply = (replies != NONE) & table.by_assistant[replies] & (scores[places] >= scores[replies])
+        merged[replies[is_reply]] -= WEIGHTS.repeated_reply * np.log2(1 + numbers[is_reply])
+        return merged, further
+
+
+def gather_evidence(table: MessageTable, query: str, subject: Sequence[str], encoding: Encoding | None) -> Evidence:
+    """Return what speaks for each message."""
+    cosines = np.full(len(table), np.nan)
+    if encoding is not None and encoding.readable >= WEIGHTS.readable:
+        cosines = np.where(table.embedded, table.cosines(encoding.vector), np.nan)
+    shares_rare_word = find_rare_words(table, subject)
+    shares_word = find_shared_words(table, subject) if np.isnan(cosines).any() else shares_rare_word
+    previous = table.neighbours[PREVIOUS]
+    # To an assistant, a request is a question without its mark.
+    replies = table.asks[previous] | (table.by_assistant & ~table.by_assistant[previous])
+    return Evidence(cosines, shares_word, shares_rare_word, table.find_copies(query), np.where(replies, previous, NONE))
 
 
 def standardise(scores: Scores) -> Scores:
@@ -94,21 +165,21 @@ def standardise(scores: Scores) -> Scores:
     return (scores - scores.mean()) / max(float(scores.std()), _ROUNDING) if len(scores) else scores
 
 
-def score_text(words: Scores, cosines: Scores | None, embedded: Mask, counted: Mask) -> Scores:
+def score_text(words: Scores, cosines: Scores | None, embedded: Mask, counted: Mask, meaning: float) -> Scores:
     """Stage 1. Words stand in for a missing vector. What is not `counted`, such as the question itself, gets 0."""
     scores = np.zeros(len(words))
     scores[counted] = standardise(words[counted])
     if cosines is not None:
         both = counted & embedded
-        scores[both] += WEIGHTS.message_meaning * (standardise(cosines[both]) - scores[both])
+        scores[both] += meaning * (standardise(cosines[both]) - scores[both])
     return scores
 
 
 def score_neighbours(table: MessageTable, scores: Scores) -> Scores:
-    """Stage 2."""
-    around = np.append(scores, 0.0)[table.neighbours]
+    """Stage 2. A message that stands alone must not lose for it, so it counts in the place of missing neighbours."""
+    around = np.where(table.neighbours == NONE, WEIGHTS.alone * scores, scores[table.neighbours])
     gains = around * np.array(WEIGHTS.neighbours)[:, None]
-    answers = table.asks[table.neighbours[PREVIOUS]]
+    answers = np.append(table.asks, False)[table.neighbours[PREVIOUS]]
     gains[PREVIOUS] = np.where(answers, WEIGHTS.after_question * around[PREVIOUS], gains[PREVIOUS])
     total: Scores = gains.sum(axis=0)
     return total
@@ -124,14 +195,12 @@ def score_speaker(table: MessageTable, query: str) -> Scores:
     return np.where(table.speaker == (named[0] if len(named) == 1 else NONE), WEIGHTS.speaker, 0.0)
 
 
-def score_date(table: MessageTable, query: str) -> Scores:
-    """Favour the messages of a day, month or year that the query names, and less those around it."""
-    first_year, last_year = (_EPOCH.year + int(at / DAY // 365.25) for at in (table.time.min(), table.time.max()))
-    scores = np.zeros(len(table))
-    for first, end in find_periods(query, range(max(first_year, last_year - _YEARS) - 1, last_year + 2)):
-        days = table.time // DAY
-        early = np.maximum((first - _EPOCH).days - days, 0) / WEIGHTS.half_life_before
-        late = np.maximum(days + 1 - (end - _EPOCH).days, 0) / WEIGHTS.half_life_after
+def score_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Scores:
+    """Favour the messages of the periods that the query names, and less those of the days around them."""
+    scores = np.zeros(len(times))
+    for start, end in periods:
+        early = np.maximum(-((times - start) // DAY), 0) / WEIGHTS.half_life_before
+        late = np.maximum((times - end) // DAY + 1, 0) / WEIGHTS.half_life_after
         scores = np.maximum(scores, WEIGHTS.date * np.exp2(-early - late))
     return scores
 

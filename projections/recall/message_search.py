@@ -8,7 +8,9 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractContextManager, suppress
+from itertools import islice
 from typing import cast
 
 import numpy as np
@@ -17,6 +19,8 @@ from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import MessageAnswer, MessageQuestion, RankedMessage
 from mnemolog.domain.ports.storage import Embedder, Scope, Store
+from mnemolog.domain.speech import extract_speech
+from mnemolog.domain.values.conditions import Condition
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
@@ -25,8 +29,14 @@ from mnemolog.projections.recall.message_index import MessageIndex
 from mnemolog.projections.recall.message_ranking import MessageRanking
 from mnemolog.projections.recall.message_table import MessageTable
 from mnemolog.projections.recall.message_vectors import MessageVectors
+from mnemolog.projections.recall.topic import Topic, read_topic
+from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.projections.views.erasures import erased_owners
 
+Rows = dict[int, MessageRow | None]
+"""Messages by their position; None for those that may not be shown."""
+
+_MOST_ROWS = 2_000
 _MOST_BYTES = 512 << 20
 _FEW, _MOMENT = 64, 2.0
 """For up to so many messages without a vector, a search waits up to so many seconds."""
@@ -42,9 +52,17 @@ class MessageSearch:
         self._indexes = OwnerCache[MessageIndex](_MOST_BYTES)
         self._wait = min(wait, _MOMENT)
 
-    async def find(self, partition: int, scope: Scope, question: MessageQuestion, query: LazyEncoding) -> MessageAnswer:
+    async def read_topic(self, partition: int, scope: Scope, question: MessageQuestion) -> Topic:
+        """Return what a question is about, among an owner's messages. This needs no model."""
+        with self._use_index(partition, scope) as index:
+            async with index.open_table() as table:
+                return read_topic(question, table)
+
+    async def find(
+        self, partition: int, scope: Scope, question: MessageQuestion, topic: Topic, query: LazyEncoding
+    ) -> MessageAnswer:
         """Return the best messages for a question. Raises Unavailable if the view cannot be read."""
-        with self._indexes.use(scope, lambda: MessageIndex(self._store, self._vectors, partition, scope)) as index:
+        with self._use_index(partition, scope) as index:
             encoding = None
             with suppress(Unavailable, TimeoutError):
                 encoding = await self._wait_for_vectors(index, question, query)
@@ -54,17 +72,20 @@ class MessageSearch:
                     return MessageAnswer([])
                 if encoding is not None:
                     await index.load_vectors(table)
-                ranking = MessageRanking(table, question, encoding)
+                ranking = MessageRanking(table, question, topic, encoding)
                 ranking.rescore(await index.read_tokens(table, ranking.needs_tokens()))
                 missing = wanted if encoding is None else _count_missing(table, question)
                 if not table.embedded.all():
                     index.start_embedding()
-        hits: list[RankedMessage] = []
-        read, count = 0, question.limit
-        while len(hits) < question.limit and (best := dict(ranking.best(count)[read:])):
-            hits += await self._read_hits(partition, scope, index.make_keys(table, list(best)), list(best.values()))
-            read, count = count, 4 * count
-        return MessageAnswer(hits[: question.limit], missing)
+
+        async def read_rows(places: Sequence[int]) -> Rows:
+            rows = await self._read_rows(partition, scope, index.make_keys(table, places), question.where)
+            return dict(zip(places, rows, strict=True))
+
+        return MessageAnswer(await _collect_hits(ranking, question.limit, read_rows), missing)
+
+    def _use_index(self, partition: int, scope: Scope) -> AbstractContextManager[MessageIndex]:
+        return self._indexes.use(scope, lambda: MessageIndex(self._store, self._vectors, partition, scope))
 
     async def _wait_for_vectors(
         self, index: MessageIndex, question: MessageQuestion, query: LazyEncoding
@@ -84,16 +105,42 @@ class MessageSearch:
                 await asyncio.wait([index.start_embedding()], timeout=self._wait)
         return encoding
 
-    async def _read_hits(
-        self, partition: int, scope: Scope, keys: list[str], scores: list[float]
-    ) -> list[RankedMessage]:
-        """Return the messages that may still be shown."""
+    async def _read_rows(
+        self, partition: int, scope: Scope, keys: list[str], where: Condition | None
+    ) -> list[MessageRow | None]:
+        """Return the messages with their speech as content; None for those that may not be shown."""
         hiding = await erased_owners(self._store, [partition], scope.tenant)
         return [
-            RankedMessage(cast("MessageRow", row), score)
-            for row, score in zip(await self._store.rows(partition, keys), scores, strict=True)
-            if row is not None and is_visible(row, hiding) and not row.get("withdrawn")
+            cast("MessageRow", {**row, "content": extract_speech(row)})
+            if row is not None
+            and is_visible(row, hiding)
+            and not row.get("withdrawn")
+            and (where is None or where.holds(read_metadata(row)))
+            else None
+            for row in await self._store.rows(partition, keys)
         ]
+
+
+async def _collect_hits(
+    ranking: MessageRanking, limit: int, read_rows: Callable[[Sequence[int]], Awaitable[Rows]]
+) -> list[RankedMessage]:
+    """Return the best messages that may be shown.
+
+    Only its row tells whether a message may. If one may not, the selection is made again without it, so that it neither
+    stands for its copies nor brings in its reply.
+    """
+    rows: Rows = {}
+    count = limit
+    while True:
+        excluded = [place for place, row in rows.items() if row is None]
+        best = ranking.best(count, excluded)
+        if all(rows.get(place) for place, _ in best[:limit]):
+            return [RankedMessage(row, score) for place, score in best[:limit] if (row := rows[place])]
+        places = [place for place, _ in best if place not in rows]
+        if excluded:  # Reading ahead keeps the rounds few if most messages are excluded.
+            places += islice((place for place in ranking.list_copies(excluded) if place not in rows), count)
+            count = min(4 * count, _MOST_ROWS)
+        rows |= await read_rows(places)
 
 
 def _count_missing(table: MessageTable, question: MessageQuestion) -> int:

@@ -10,25 +10,26 @@ from numpy.typing import NDArray
 
 from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.ports.storage import Row
+from mnemolog.domain.speech import extract_speech
+from mnemolog.projections.recall.query import fold_text
+from mnemolog.projections.recall.wording import QUESTION_MARKS
 from mnemolog.projections.words.scoring import TermIndex
 
 Mask = NDArray[np.bool_]
 Places = NDArray[np.intp]
 
-ROLES = frozenset({"USER", "ASSISTANT"})
 NONE = -1
 PREVIOUS, NEXT = 0, 2
-_QUESTION_MARKS = "?\uff1f\u061f"
-_ROW_BYTES = 200
+_ROW_BYTES = 300
 
 
-def label_text(row: Row) -> str:
-    """Return a message's text as it is indexed: after its speaker, whom "I" means."""
-    return f"{row['name']}: {row['content']}" if row.get("name") else str(row["content"])
+def label_text(row: Row, speech: str) -> str:
+    """Return a message's speech as it is indexed: after its speaker, whom "I" means."""
+    return f"{row['name']}: {speech}" if row.get("name") else speech
 
 
 class MessageTable:
-    """The messages of people and assistants, in the order in which they were stored."""
+    """The messages that have speech, in the order in which they were stored."""
 
     def __init__(self) -> None:
         self.ids: list[str] = []
@@ -36,7 +37,10 @@ class MessageTable:
         self.conversations: dict[str, int] = {}
         self.speakers: dict[str, int] = {"": 0}
         self.conversation, self.speaker, self.number, self.time, self.length, self.hash = np.zeros((6, 0), np.int64)
-        self.by_assistant, self.asks, self.embedded = np.zeros((3, 0), bool)
+        self.by_assistant, self.asks, self.embedded, self.is_repeat = np.zeros((4, 0), bool)
+        self.text_number = np.zeros(0, np.int64)
+        """The same for a speaker's texts that differ only in case and spacing. All but the first are a repeat."""
+        self._text_numbers: dict[int, int] = {}
         self.neighbours: Places = np.zeros((4, 0), np.intp)
         """The position of each one's previous message, the one before it, the next and the one after, or NONE."""
         self._vectors = np.zeros((0, 0), np.float32)
@@ -55,11 +59,13 @@ class MessageTable:
     def extend(self, rows: Sequence[Row]) -> None:
         """Add newer messages of any role. Another thread may do it while nobody reads."""
         self._last_number |= {row["group"]: row["number"] for row in rows}
-        rows = [row for row in rows if row["role"] in ROLES]
-        if not rows:
+        spoken = [(row, speech) for row in rows if (speech := extract_speech(row))]
+        if not spoken:
             return
-        texts = [row["content"] for row in rows]
-        self.texts.add([label_text(row) for row in rows])
+        rows, texts = zip(*spoken, strict=True)
+        labelled = [label_text(row, speech) for row, speech in spoken]
+        self.texts.add(labelled)
+        self._number_texts(labelled)
         self.conversation = np.append(
             self.conversation, [_assign_number(self.conversations, row["group"]) for row in rows]
         )
@@ -69,10 +75,26 @@ class MessageTable:
         self.length = np.append(self.length, [len(text.encode()) for text in texts])
         self.hash = np.append(self.hash, [hash(text) for text in texts])
         self.by_assistant = np.append(self.by_assistant, [row["role"] == "ASSISTANT" for row in rows])
-        self.asks = np.append(self.asks, [any(mark in text for mark in _QUESTION_MARKS) for text in texts])
+        self.asks = np.append(self.asks, [any(mark in text for mark in QUESTION_MARKS) for text in texts])
         self.embedded = np.append(self.embedded, np.zeros(len(rows), bool))
         self._link_neighbours(rows)
         self.ids += [row["id"] for row in rows]
+
+    def _number_texts(self, texts: Sequence[str]) -> None:
+        places = range(len(self), len(self) + len(texts))
+        numbers = [
+            self._text_numbers.setdefault(hash(fold_text(text)), place)
+            for place, text in zip(places, texts, strict=True)
+        ]
+        self.text_number = np.append(self.text_number, numbers)
+        self.is_repeat = np.append(self.is_repeat, np.not_equal(numbers, places))
+
+    def find_copies(self, text: str) -> Mask:
+        """Return which messages have this text, apart from case and spacing."""
+        same: Mask = (self.text_number == self._text_numbers.get(hash(fold_text(text)), NONE)) | (
+            self.hash == hash(text)
+        )
+        return same
 
     def _link_neighbours(self, rows: Sequence[Row]) -> None:
         neighbours = np.pad(self.neighbours, ((0, 0), (0, len(rows))), constant_values=NONE)

@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 import numpy as np
 
 from mnemolog.domain.ports.storage import Embedder, Row, Store, embedded_part
+from mnemolog.domain.speech import extract_speech
 from mnemolog.projections.embedding.encoding import Encoding, advance, encode, encode_in_steps
 from mnemolog.projections.recall.message_table import label_text
 from mnemolog.projections.recall.token_vectors import pack_tokens
@@ -31,7 +32,7 @@ _CHECKSUM = 4
 
 def cut_for_model(row: Row) -> str:
     """Return the part of a message that is embedded."""
-    return embedded_part(label_text(row))[: _OF_A_REPLY if row["role"] == "ASSISTANT" else None]
+    return embedded_part(label_text(row, extract_speech(row)))[: _OF_A_REPLY if row["role"] == "ASSISTANT" else None]
 
 
 class MessageVectors:
@@ -59,7 +60,7 @@ class MessageVectors:
         rows = {key: row for key, row in zip(keys, await self._store.rows(partition, keys), strict=True) if row}
         vectors: dict[str, bytes] = {}
         attachments = []
-        for key, (vector, tokens) in zip(rows, await self._encode(list(rows.values())), strict=True):
+        for key, (vector, tokens, *_) in zip(rows, await self._encode(list(rows.values())), strict=True):
             vectors[key] = np.asarray(vector, STORED_FLOAT).tobytes()
             attachments += [(key, VECTOR, self._seal(vectors[key])), (key, TOKENS, self._seal(pack_tokens(tokens)))]
         await self._store.attach(partition, attachments)

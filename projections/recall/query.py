@@ -40,3 +40,8 @@ def weigh_query(query: Encoding, texts: TermIndex) -> WeightedQuery:
 def keep_ends(text: str, most: int) -> str:
     """Shorten a text to its beginning and its end: people ask before or after what they paste."""
     return text if len(text) <= most else f"{text[: most // 2 - 1]} {text[-(most // 2) :]}"
+
+
+def fold_text(text: str) -> str:
+    """Return what equal texts have in common: case and spacing do not count."""
+    return " ".join(text.casefold().split())

@@ -15,14 +15,20 @@ class Weights:
     rarity_power: float = 1.5
     stop_word: float = 0.2
     """What a stop word of the query counts, compared with another word that is as rare."""
+    han_character: float = 0.5
+    """What a single Chinese character of the query counts, compared with a pair that is as rare."""
     memory_meaning: float = 0.5
     message_meaning: float = 0.6
     """The share of meaning in a score; words have the rest."""
+    least_readable: float = 0.02
+    """Meaning counts by the share of the query that the model can read. So much is left to order what no word finds."""
 
     # Messages. Neighbours are the previous message, the one before it, the next, and the one after that.
     neighbours: tuple[float, ...] = (0.2, 0.1, 0.1, 0.05)
     after_question: float = 0.6
     """The weight of the previous message if it asks something."""
+    alone: float = 0.5
+    """What a message counts for itself in the place of each neighbour that its conversation lacks."""
     speaker: float = 1.5
     date: float = 2.0
     half_life_before: float = 1.0
@@ -38,12 +44,23 @@ class Weights:
     full_priors: int = 100
     """With fewer messages, no match can stand out by many deviations, so all that is not the text counts less."""
 
+    # Equal texts
+    copy_slack: float = 1.0
+    """In a search, a newer copy stands for the best one unless its score is so much lower."""
+    repeated_reply: float = 2.0
+    """What a reply loses each time that the number of newer copies of its request doubles."""
+
     # Late interaction
     candidates: int = 40
     late: float = 0.6
     late_neighbours: tuple[float, ...] = (0.9, 0.8, 0.8, 0.7)
 
     # Context
+    rare_texts: int = 3
+    rare_share: float = 0.005
+    """A word is rare if at most so many different texts have it, or this share of all."""
+    readable: float = 0.5
+    """If the model can read less of the query, its cosines say nothing about relevance."""
     adjacent: float = -2.0
     """The least score of a message next to a hit, compared with that hit."""
     cost: float = 0.6

@@ -293,7 +293,7 @@ class Indexer:
             self.failed += 1
             _log.error("memory %s cannot be embedded and will not be found by search", lot[0].id, exc_info=encodings)
             return []
-        return [Point(one.id, one.version, one.scope, vector) for one, (vector, _) in zip(lot, encodings, strict=True)]
+        return [Point(one.id, one.version, one.scope, vector) for one, (vector, *_) in zip(lot, encodings, strict=True)]
 
     async def _embed_singly(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
         points: list[Point] = []

@@ -17,8 +17,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from mnemolog.projections.recall.weights import WEIGHTS
-from mnemolog.projections.words.stop_words import is_stop_word
-from mnemolog.projections.words.terms import TEXT_BITS, Codes, terms
+from mnemolog.projections.words.stop_words import is_stop_word, strip_chinese_stop_words
+from mnemolog.projections.words.terms import TEXT_BITS, Codes, list_han_characters, terms
 
 Scores = NDArray[np.float64]
 
@@ -119,6 +119,12 @@ class _Part:
             having = np.array([self._kept[self._places[slice(*self._ends[one : one + 2])]].sum() for one in at], int)
         return at, np.where(self._terms[at] == asked, having, 0)
 
+    def list_texts(self, asked: Codes) -> list[NDArray[np.int32]]:
+        """Return the places of the texts that have each term."""
+        at, having = self.locate_terms(asked)
+        spans = [slice(*self._ends[one : one + 2]) if many else slice(0) for one, many in zip(at, having, strict=True)]
+        return [self._places[span][self._often[span] > 0] for span in spans]
+
     def scores(self, at: NDArray[Any], having: NDArray[Any], rarity: Scores) -> Scores:
         """Return the sum of the weights of these terms in each text."""
         known = np.flatnonzero(having)
@@ -179,17 +185,25 @@ class TermIndex:
     def scores(self, query: str) -> Scores:
         """Return a score in 0..1 for each text: how much of the query it contains, with rare terms counting more."""
         subject = " ".join(word for word in query.split() if not is_stop_word(word))
-        codes = np.sort(terms([subject, query], asked=True))
+        subject = strip_chinese_stop_words(subject)
+        codes = np.sort(terms([subject, " ".join(list_han_characters(subject)), query], asked=True))
         asked, first = np.unique(codes >> TEXT_BITS, return_index=True)
         found = [part.locate_terms(asked) for part in self._parts]
         having = sum((many for _, many in found), np.zeros(len(asked), np.int64))
-        rarity = self._compute_idf(having) ** WEIGHTS.rarity_power * np.where(
-            codes[first] & _PLACE, WEIGHTS.stop_word, 1
-        )
+        factors = np.take([1, WEIGHTS.han_character, WEIGHTS.stop_word], (codes[first] & _PLACE).astype(np.intp))
+        rarity = self._compute_idf(having) ** WEIGHTS.rarity_power * factors
         rarity = np.rint(rarity / (rarity.sum() or 1.0) * _OF_RARITY) / _OF_RARITY
         scores = [part.scores(at, many, rarity) for part, (at, many) in zip(self._parts, found, strict=True)]
         whole: Scores = np.concatenate([np.zeros(0), *scores])
         return whole / float(whole.max(initial=1.0))
+
+    def list_texts(self, codes: Codes) -> list[NDArray[Any]]:
+        """Return for each result of `terms` the places of the texts that have this term. Not for a copy of `keep`."""
+        lists, start = [[_NOWHERE] * len(codes)], 0
+        for part in self._parts:
+            lists.append([places + start for places in part.list_texts(codes >> TEXT_BITS)])
+            start += part.many
+        return [np.concatenate(places) for places in zip(*lists, strict=True)]
 
     def rarity(self, words: Sequence[str]) -> Scores:
         """Return how rare each word is among these texts (IDF)."""

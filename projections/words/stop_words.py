@@ -1,4 +1,4 @@
-"""The English words that say nothing about a query's subject. In other languages, only their frequency tells."""
+"""The English and Chinese words that say nothing about a subject. In other languages, only their frequency tells."""
 
 from __future__ import annotations
 
@@ -15,6 +15,9 @@ and or but if so than then because while there here too very just also
 s t d m ll re ve
 """
 _STOP_WORDS = frozenset(_WORDS.split())
+_CHINESE = re.compile(
+    "为什么|什么|什麼|怎么样|怎么|多少|哪[里儿个些]?|[我你他她][们們]?|[这那][个些]|[的了吗嗎呢吧啊是在有谁]"
+)
 _PUNCTUATION = re.compile("[\\s.,;:!?()\\[\\]{}\"'`\u2018\u2019\u201c\u201d\u3001\u3002]+|^[-*#=_/|]+$")
 
 
@@ -22,3 +25,8 @@ def is_stop_word(word: str) -> bool:
     """Tell whether a word is a stop word or only punctuation. Abbreviations such as `IT` and `US` are not."""
     parts = [part for part in _PUNCTUATION.split(word) if part]
     return all(part.lower() in _STOP_WORDS and not (len(part) > 1 and part.isupper()) for part in parts)
+
+
+def strip_chinese_stop_words(text: str) -> str:
+    """Put spaces in the place of Chinese stop words, which no spaces set apart."""
+    return text if text.isascii() else _CHINESE.sub(" ", text)

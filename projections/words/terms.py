@@ -23,6 +23,8 @@ from numpy.typing import NDArray
 Codes = NDArray[np.uint64]
 
 LONGEST = 100_000
+HAN = "\u3400-\u4dbf\u4e00-\u9fff"
+"""The Chinese characters, for a class in a regular expression."""
 TEXT_BITS = np.uint64(24)
 """The lower bits of a number, which are the position of the text; the upper bits identify the term."""
 _WORD, _UNSPACED, _SYMBOL, _BEFORE, _BETWEEN, _AFTER = (1 << bit for bit in range(6))
@@ -51,16 +53,17 @@ _VARIANTS = str.maketrans(
     | {"\u0671": "\u0627", "\u06cc": "\u064a", "\u0649": "\u064a", "\u06a9": "\u0643"}  # forms of alef, yeh and kaf
 )
 _OTHER_DIGIT = re.compile(r"(?![0-9])\d")
+_HAN_CHARACTER = re.compile(f"[{HAN}]")
 _ODD = np.uint64(0x9E3779B97F4A7C15)
 _POWERS = np.cumprod(np.full(64, _ODD, np.uint64))
 """Factors for the characters of a sequence by position, for its hash."""
 
 
-def terms(texts: Sequence[str], *, asked: bool = False) -> Codes:
+def terms(texts: Sequence[str], *, asked: bool = False, whole: bool = False) -> Codes:
     """Return a number for each term of each text, in no order: the term in the upper bits, the text's position below.
 
     A single character of a script without spaces is a term, too, so that it is found alone. In a query (`asked`), it is
-    one only if it has no such neighbour.
+    one only if it has no such neighbour. With `whole`, the pieces of words are left out.
     """
     plains = [normalize_text(text[:LONGEST]) for text in texts]
     joined = "\0".join(["", *plains, ""])
@@ -71,8 +74,7 @@ def terms(texts: Sequence[str], *, asked: bool = False) -> Codes:
     words, symbols = kinds == _WORD, np.flatnonzero(kinds == _SYMBOL)
     found = [
         _hash_words(many, words),
-        _hash_four_grams(many, words),
-        *_hash_compounds(many, kinds),
+        *([] if whole else [_hash_four_grams(many, words), *_hash_compounds(many, kinds)]),
         *_hash_pairs(many, kinds == _UNSPACED, asked=asked),
         (many[symbols] * _POWERS[24], symbols),
     ]
@@ -80,6 +82,11 @@ def terms(texts: Sequence[str], *, asked: bool = False) -> Codes:
     whose = np.concatenate([places[at] for _, at in found]) - np.uint64(1)
     mixed: Codes = ((codes * _ODD) >> TEXT_BITS << TEXT_BITS) | whose
     return mixed
+
+
+def list_han_characters(text: str) -> list[str]:
+    """Return the different Chinese characters of a text. Unlike a letter, each has a meaning."""
+    return list(dict.fromkeys(_HAN_CHARACTER.findall(text)))
 
 
 def normalize_text(text: str) -> str:

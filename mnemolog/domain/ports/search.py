@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Literal, NamedTuple, Protocol
 
 from mnemolog.domain.ports.queries import MemoryRow, MessageRow
@@ -21,13 +22,21 @@ class FoundMemory(NamedTuple):
 Mode = Literal["both", "meaning", "words"]
 
 
+class Period(NamedTuple):
+    """The times from `start` to before `end`, in µs."""
+
+    start: int
+    end: int
+
+
 @dataclass(frozen=True, slots=True)
 class SearchQuestion:
     """A search among one owner's memories: by meaning, by words, or both.
 
     `threshold` is the lowest similarity of a result; with None, the best `limit` results are returned, however low
     their similarity is. A search by words has no similarity, so a threshold is a ValueError there. With `strict`, the
-    search fails if some memories cannot be searched by meaning yet.
+    search fails if some memories cannot be searched by meaning yet. With `periods`, only memories that were known or
+    corrected in one of them are returned. With `distinct`, only the newest of equal texts is.
     """
 
     text: str
@@ -36,6 +45,8 @@ class SearchQuestion:
     threshold: float | None = None
     limit: int = 10
     strict: bool = False
+    periods: Sequence[Period] | None = None
+    distinct: bool = False
 
     def __post_init__(self) -> None:
         """Refuse a threshold in a search by words."""
@@ -90,8 +101,9 @@ class PastMoment(NamedTuple):
 class MessageQuestion:
     """A search among one owner's messages, said at or after `since` and before `until` (µs).
 
-    `ongoing` is a conversation whose `skip_last` messages are left out. With `neighbours`, the messages around a hit
-    follow it closely, even if nothing in them matches.
+    Times in the text are counted from `now`, in its zone. `ongoing` is a conversation whose `skip_last` messages are
+    left out. `for_prompt` returns only relevant messages, one of equal texts, and those around a hit soon after it.
+    `threshold` then replaces the model's own limits; 0 lifts them.
     """
 
     text: str
@@ -102,11 +114,16 @@ class MessageQuestion:
     prefer_user: bool = True
     ongoing: str | None = None
     skip_last: int = 0
-    neighbours: bool = False
+    now: datetime | None = None
+    where: Condition | None = None
+    for_prompt: bool = False
+    threshold: float | None = None
+    include: Collection[Literal["memories", "messages"]] = ("memories", "messages")
+    """What `find_both` searches."""
 
 
 class RankedMessage(NamedTuple):
-    """A result. Its score is in standard deviations of the owner's messages, about."""
+    """A result, with its speech as its content. Its score is in standard deviations of the owner's messages, about."""
 
     message: MessageRow
     score: float

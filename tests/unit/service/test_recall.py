@@ -55,7 +55,8 @@ def test_a_context_leaves_out_the_last_messages_of_its_own_conversation(call, sa
         say(f"tea {number}")
     found = call("recall.context", query="padding " * 20_000 + "tea", user="ann", conversation="chat")
     assert [item["text"] for item in found["items"]] == ["tea 0", "tea 1"]
-    assert call("recall.context", query="tea", user="bob") == {"text": "", "items": [], "tokens": 0, "missing": 0}
+    nothing = {"text": "", "items": [], "tokens": 0, "missing": 0, "pinned_omitted": 0}
+    assert call("recall.context", query="tea", user="bob") == nothing
 
 
 def test_a_record_shows_what_was_given_and_what_became_of_it(call, context, say):

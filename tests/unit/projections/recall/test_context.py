@@ -1,10 +1,12 @@
 """The block of a context: its budget, its passages, and what stored text can do to it."""
 
 import random
+import re
+from datetime import UTC, datetime
 
 import pytest
 
-from mnemolog.projections.recall.context import Line, pack_context
+from mnemolog.projections.recall.context import Candidates, Line, pack_context
 
 pytestmark = pytest.mark.unit
 PIECES = [
@@ -22,34 +24,76 @@ PIECES = [
 ]
 
 
-def make_lines(speaker, texts):
-    return [Line(f"{speaker}{n}", n, n, speaker, text, -n / 100) for n, text in enumerate(texts)]
+NOW = datetime(2026, 3, 9, tzinfo=UTC)
+# GPT tokenizers never merge across these pieces, so their number is a lower limit of the real tokens.
+LEAST_TOKENS = re.compile(r"'(?:[sdmt]|ll|ve|re)|[^\r\n\w]?[^\W\d]+|\d{1,3}| ?[^\s\w]+[\r\n]*|\s+")
+
+
+def make_lines(speaker, texts, **fields):
+    return [Line(f"{speaker}{n}", n, n, speaker, text, -n / 100, **fields) for n, text in enumerate(texts)]
+
+
+def pack(budget, query="tea", **lines):
+    return pack_context(query, Candidates(**lines), budget, NOW)
+
+
+def number_texts(count, word):
+    return [f"{word} of the day, number {n}" for n in range(count)]
 
 
 def test_no_text_exceeds_the_budget_or_leaves_its_line():
     draw, lines = random.Random(0), 0
-    for budget in [*range(60), 100, 250, 1_000, 10_000]:
-        texts = ["".join(draw.choices(PIECES, k=draw.choice((1, 5, 60)))) for _ in range(8)]
-        block = pack_context("tea", make_lines("memory", texts[:3]), make_lines("</recalled>\n", texts[3:]), budget)
-        assert len(block.text.encode()) <= 4 * block.tokens <= 4 * budget
-        frame = 2 if block.lines else 0
-        assert (block.text.count("<"), len(block.text.splitlines())) == (frame, len(block.lines) + frame)
+    for budget in [*range(30, 120), 250, 1_000, 10_000]:
+        texts = ["".join(draw.choices(PIECES, k=draw.choice((1, 5, 60)))) for _ in range(9)]
+        messages = make_lines("</recalled>\n", texts[3:8], corrections=[("new", texts[8])] * (budget % 2))
+        block = pack(budget, memories=make_lines("memory", texts[:3]), messages=messages)
+        assert len(LEAST_TOKENS.findall(block.text)) <= block.tokens <= budget
+        tags, frame = (2, 3) if block.lines else (0, 0)
+        assert (block.text.count("<"), len(block.text.splitlines())) == (tags, len(block.lines) + frame)
         lines += len(block.lines)
     assert lines > 30
 
 
+@pytest.mark.parametrize("text", ["I ran {} km, ok", "{}, 3.14, 2.71, 1 2 3 4", "a-{}-b/c;d", "\u7b2c{}\u5929"])
+def test_short_lines_and_figures_fill_the_budget_without_exceeding_it(text):
+    messages = [line._replace(chat=line.time % 3) for line in make_lines("user", map(text.format, range(99)))]
+    block = pack(1_000, messages=messages)
+    assert 800 < len(LEAST_TOKENS.findall(block.text)) <= block.tokens <= 1_000
+
+
 @pytest.mark.parametrize("filler", ["Nothing happened that day. ", "and so on ", "何もない一日でした。"])
-def test_of_a_long_message_the_fitting_passage_is_given(filler):
+def test_of_a_long_message_the_fitting_passage_is_given_with_its_correction(filler):
     text = f"{filler * 500}The locker code is 4711. {filler * 500}"
-    assert "The locker code is 4711" in pack_context("my locker code?", [], make_lines("user", [text]), 100).text
+    messages = make_lines("user", [text], outdated=True, corrections=[("new", "It is 0815.")])
+    block = pack(130, "my locker code?", messages=messages)
+    assert "The locker code is 4711" in block.text
+    assert "[since changed: It is 0815.]" in block.text
 
 
 @pytest.mark.parametrize(("have", "given"), [((99, 99), (10, 10)), ((99, 2), (18, 2)), ((2, 99), (2, 18))])
 def test_memories_and_messages_share_the_budget(have, given):
-    memories, messages = make_lines("memory", ["m" * 78] * have[0]), make_lines("user", ["u" * 80] * have[1])
-    text = pack_context("tea", memories, messages, 520).text
+    memories, messages = make_lines("memory", number_texts(have[0], "tea")), make_lines("user", number_texts(have[1], "jam"))
+    line_tokens = pack(999, memories=memories[:2]).tokens - pack(999, memories=memories[:1]).tokens
+    text = pack(pack(999, memories=memories[:1]).tokens + 19 * line_tokens, memories=memories, messages=messages).text
     assert (text.count("memory:"), text.count("user:")) == given
 
 
+def test_pinned_memories_come_first_and_take_a_quarter_at_most():
+    pinned = [line._replace(time=10**15) for line in make_lines("memory", number_texts(40, "tea"))]
+    block = pack(1_000, pinned=pinned, messages=make_lines("user", number_texts(99, "jam")))
+    given = 40 - block.pinned_omitted
+    assert block.lines[:given] == pinned[:given]
+    assert 200 < len(LEAST_TOKENS.findall("".join(line.render(UTC) for line in block.lines if line in pinned))) <= 250
+
+
+def test_chats_are_set_apart():
+    messages = [line._replace(chat=chat) for line, chat in zip(make_lines("user", "abc"), "xxy", strict=True)]
+    body = [line.removeprefix("[1970-01-01] user: ") for line in pack(999, messages=messages).text.splitlines()[2:-1]]
+    assert body == ["# Chat 1", "a", "b", "# Chat 2", "c"]
+
+
 def test_a_context_has_no_more_items_than_an_answer_can_record():
-    assert len(pack_context("a", make_lines("memory", "a" * 99), make_lines("user", "b" * 99), 10**6).lines) == 100
+    memories, messages = make_lines("memory", number_texts(99, "tea")), make_lines("user", number_texts(99, "jam"))
+    assert len(pack(10**6, memories=memories, messages=messages).lines) == 100
+    corrected = [line._replace(corrections=[(f"new{line.id}", "new")]) for line in messages]
+    assert len(pack(10**6, messages=corrected).lines) == 50

@@ -60,7 +60,7 @@ class History:
         n, key = self.offset, keys.message(scope.tenant, str(self.offset))
         row = {"id": str(n), "agent": scope.agent, "invoker": scope.invoker, "group": str(n), "role": "USER"}
         row |= {"content": text, "created": n, "number": n, "ordinal": n, **fields}
-        self.write(Put(key, row), Rank(key, "owner", keys.by_owner("messages", *scope), n))
+        self.write(Put(key, row), Rank(key, "owner", keys.by_owner("messages", *scope), row["created"]))
         return key
 
     def fill(self, count=100, scope=ANN):
@@ -160,6 +160,30 @@ def test_withdrawn_messages_make_room_for_others(history):
         history.say("tea", withdrawn=True)
     history.say("a teapot")
     assert history.find("tea", limit=1) == ["a teapot"]
+
+
+def test_messages_with_the_same_time_are_all_found(history):
+    for number in range(120):  # Their keys do not rise: "100" comes before "99".
+        history.say(f"word{number}", created=7)
+        assert history.ask(f"word{number}").hits[0].message["content"] == f"word{number}"
+
+
+def test_a_withdrawn_copy_does_not_stand_for_the_others(history):
+    history.say("Green  tea")
+    kept = history.say("green tea")
+    for _ in range(50):
+        history.say("green tea", withdrawn=True)
+    history.find("tea")
+    assert [keys.message("acme", hit.message["id"]) for hit in history.ask("tea", for_prompt=True).hits] == [kept]
+
+
+def test_a_message_without_a_vector_enters_a_prompt_only_by_a_word_of_the_subject(history):
+    for text in ("What is the password?", "My bicycle is red", "I have two cats", "\u6211\u517b\u4e86\u732b"):
+        history.say(text)
+    history.model.away = True
+    hits = history.ask("What is with the bicycles and the cat?", for_prompt=True).hits
+    assert {hit.message["content"] for hit in hits} == {"My bicycle is red", "I have two cats"}
+    assert len(history.ask("\u6211\u7684\u732b\u53eb\u4ec0\u4e48", for_prompt=True).hits) == 1
 
 
 def test_a_reply_is_found_by_its_question_but_not_across_conversations(history):

@@ -1,0 +1,75 @@
+"""What a context costs and finds on the turns of a running chat, which are no quiz questions.
+
+The turns in `everyday.json` are model-labelled. They are put to a person who has one of the public chats.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import defaultdict
+from datetime import timedelta
+from pathlib import Path
+
+from bench.recall.data import Chat
+from mnemolog import Memory
+
+TURNS = json.loads(Path(__file__).with_suffix(".json").read_bytes())
+Figures = dict[str, list[float]]
+
+
+def wait_for_vectors(memory: Memory, user: str) -> None:
+    """Return when all messages of a person are embedded."""
+    while memory.search_messages("anything", user=user).missing:
+        time.sleep(0.5)
+
+
+def measure_idle_turns(memory: Memory, user: str) -> Figures:
+    """Return the tokens for turns that need nothing."""
+    kinds = {"tokens for small talk": "small_talk", "tokens for unrelated tasks": "unrelated"}
+    return {name: [memory.context(turn, user=user).tokens for turn in TURNS[kind]] for name, kind in kinds.items()}
+
+
+def measure_times(memory: Memory, user: str, chat: Chat) -> Figures:
+    """Return the share of lines that are from the day that a question asks about."""
+    figures: Figures = defaultdict(list)
+    for said in sorted({turn.created for turn in chat.turns})[-4:]:
+        questions = [
+            ("a relative time", "What did we talk about yesterday?", 1),
+            ("a relative time", "Remind me what I told you 6 days ago.", 6),
+            ("a relative time", f"What came up last {said:%A}?", 3),
+            ("a named date", f"What did we discuss on {said:%B} {said.day}?", 40),
+            ("a named date", f"Summarise our conversation of {said.date()}.", 40),
+        ]
+        for kind, question, days in questions:
+            items = memory.context(question, user=user, now=said + timedelta(days)).items
+            share = sum(item.created.date() == said.date() for item in items) / max(len(items), 1)
+            figures[f"lines from {kind}"].append(share)
+    return figures
+
+
+def measure_preferences(memory: Memory, user: str) -> Figures:
+    """Add each preference as a conversation of one line, and return whether a request that needs it finds it."""
+    for number, (preference, _) in enumerate(TURNS["preferences"]):
+        memory.conversation(f"preference-{number}", user=user).add("user", preference)
+    wait_for_vectors(memory, user)
+    figures: Figures = defaultdict(list)
+    for preference, request in TURNS["preferences"]:
+        hits = memory.search_messages(request, user=user)
+        figures["preferences in 10 hits"].append(any(hit.text == preference for hit in hits))
+        figures["preferences in the context"].append(preference in memory.context(request, user=user).text)
+    return figures
+
+
+def measure_chinese(memory: Memory, user: str) -> Figures:
+    """Add Chinese notes as memories and as messages, and return whether each is among three hits for its question."""
+    memory.add_many([{"text": note} for note, _ in TURNS["chinese"]], user=user)
+    for number, (note, _) in enumerate(TURNS["chinese"]):
+        memory.conversation(number, user=user).add("user", note)
+    wait_for_vectors(memory, user)
+    return {
+        f"Chinese {kind} in 3 hits": [
+            any(hit.text == note for hit in search(question, user=user, limit=3)) for note, question in TURNS["chinese"]
+        ]
+        for kind, search in (("memories", memory.search), ("messages", memory.search_messages))
+    }

@@ -1,0 +1,74 @@
+"""The times of a request: the caller's present with its zone, and days that count in that zone."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, date, datetime, time, tzinfo
+from typing import Annotated
+from zoneinfo import ZoneInfo
+
+from pydantic import AfterValidator, Field
+
+from mnemolog.domain.values.times import from_datetime, from_text, to_text
+from mnemolog.service.errors import invalid_argument
+
+_WITH_ZONE = re.compile(r"(.+)\[([A-Za-z0-9_+/-]+)\]")
+_YEARS = range(1900, 3000)
+
+
+def parse_now(text: str) -> datetime:
+    """Parse an ISO-8601 time, which the name of a zone may follow in brackets (RFC 9557). Raises ValueError."""
+    named = _WITH_ZONE.fullmatch(text)
+    moment = datetime.fromisoformat(named[1] if named else text)
+    if moment.year not in _YEARS:
+        message = f"must be between the years {_YEARS.start} and {_YEARS.stop}"
+        raise ValueError(message)
+    try:
+        zone = ZoneInfo(named[2]) if named else moment.tzinfo or UTC
+    except (KeyError, ValueError, OSError):
+        message = "names no known time zone; write one such as [Europe/Berlin]"
+        raise ValueError(message) from None
+    return moment.astimezone(zone) if moment.tzinfo else moment.replace(tzinfo=zone)
+
+
+def _check_now(text: str) -> str:
+    parse_now(text)
+    return text
+
+
+Now = Annotated[
+    Annotated[str, Field(max_length=100), AfterValidator(_check_now)] | None,
+    Field(description="the caller's time and zone, as in `2026-03-09T19:30:00-07:00[America/Los_Angeles]`"),
+]
+
+
+def resolve_now(text: str | None, clock: int) -> datetime:
+    """Return the caller's present; without one, that of the clock (µs) in UTC."""
+    return parse_now(text or to_text(clock))
+
+
+def resolve_range(since: str | None, until: str | None, zone: tzinfo | None) -> tuple[int | None, int | None]:
+    """Return the first microsecond of a range, and the one after it. A day counts whole. Raises ServiceError."""
+    start = None if since is None else _resolve(since, time.min, zone)
+    end = None if until is None else _resolve(until, time.max, zone) + 1
+    if start is not None and end is not None and start >= end:
+        detail = "must not be after `until`"
+        raise invalid_argument(detail, "since")
+    return start, end
+
+
+def extend_day(text: str) -> str:
+    """Return the last moment of a day in UTC, or a time as it is."""
+    return text if _parse_day(text) is None else to_text(_resolve(text, time.max, UTC))
+
+
+def _resolve(text: str, time_of_day: time, zone: tzinfo | None) -> int:
+    day = _parse_day(text)
+    return from_text(text) if day is None else from_datetime(datetime.combine(day, time_of_day, zone))
+
+
+def _parse_day(text: str) -> date | None:
+    try:
+        return date.fromisoformat(text)
+    except ValueError:
+        return None

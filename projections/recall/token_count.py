@@ -1,0 +1,50 @@
+"""Estimate the tokens of a text from above, without a tokenizer.
+
+The rates were chosen against OpenAI's `cl100k_base` and `o200k_base`. They hold for a block of lines; a single line of
+rare words can have more.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+
+_ENGLISH = re.compile(r" (?:the|and|to|of|you|I|my|that|it|for|with|is|this|have|has|are|your|at|be|from|what|she)\b")
+_ENGLISH_CHARACTERS = 60
+"""A text counts as English if one of the words above occurs in so many characters. Other words have more pieces."""
+_CODES = re.compile(r"\b(?=[A-Za-z]{0,12}\d+[A-Za-z]|[A-Za-z]{20})[A-Za-z\d]{6,}", re.ASCII)
+"""Keys, hashes and Base64."""
+_OTHER_PIECES = r"| ?[A-Z]{1,2}|[0-9]{1,3}| ?[!-/:-@\[-`{-~]| (?![^\x00-\x7f])|[\x00-\x1f]"
+_ENGLISH_PIECES = re.compile(rf"'(?:[stdm]|ll|re|ve)\b| ?[A-Z][a-z]{{1,5}}| [a-z]{{1,8}}|[a-z]{{1,4}}{_OTHER_PIECES}")
+_FOREIGN_PIECES = re.compile(rf" ?[A-Za-z][a-z]{{1,2}}| ?[a-z]{_OTHER_PIECES}")
+_CONSONANTS = re.compile("[bcdfgjklmnpqvwxz]{3}|[jqvz][b-df-hj-np-tv-xz]|[b-df-hk-mp-tv-xz][jqxz]")
+"""Such runs are rare in words that a tokenizer knows."""
+_CODE_RATE = 0.8
+_SCRIPT_RATES = [
+    (re.compile(f"[{characters}]+"), rate)
+    for characters, rate in (
+        ("\u0410-\u044f", 0.7),  # the Russian alphabet
+        ("\u00a0-\u00ff\u2013\u2014\u2018-\u201d\u2026\u3001\u3002\uff01\uff0c\uff1a\uff1f", 1.0),
+        ("\u0370-\u03ff\u0600-\u06ff\u0e00-\u0e7f\u3040-\u30ff", 1.2),  # Greek, Arabic, Thai, kana
+        ("\u0100-\u024f\u0590-\u05ff\u0900-\u097f\u1e00-\u1eff", 1.5),  # more Latin, Hebrew, Devanagari
+        ("\u4e00-\u9fff\uac00-\ud7af", 1.7),  # Chinese, Korean
+    )
+]
+"""Tokens for each character. Any other character counts as its bytes, which no tokenizer exceeds."""
+_ASCII = re.compile("[\x00-\x7f]+")
+
+
+def estimate_tokens(text: str) -> int:
+    """Return a number of tokens that common tokenizers do not exceed."""
+    rest = _CODES.sub("", text)
+    tokens = _CODE_RATE * (len(text) - len(rest))
+    is_english = len(_ENGLISH.findall(rest)) * _ENGLISH_CHARACTERS >= len(rest)
+    tokens += len((_ENGLISH_PIECES if is_english else _FOREIGN_PIECES).findall(rest)) + len(_CONSONANTS.findall(rest))
+    if not rest.isascii():
+        rest = _ASCII.sub("", rest)
+        for script, rate in _SCRIPT_RATES:
+            others = script.sub("", rest)
+            tokens += rate * (len(rest) - len(others))
+            rest = others
+        tokens += len(rest.encode())
+    return math.ceil(tokens)

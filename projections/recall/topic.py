@@ -1,0 +1,105 @@
+"""What a query is about: its subject, and the periods that it names among one owner's messages.
+
+A query without a subject, such as "What did we discuss yesterday?", asks for all of its period. With a subject, the
+period is only a hint, since people tell of things later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from mnemolog.domain.ports.search import MessageQuestion, Period
+from mnemolog.domain.values.times import DAY, from_datetime
+from mnemolog.projections.recall.dates import find_times
+from mnemolog.projections.recall.message_table import NONE, Mask, MessageTable
+from mnemolog.projections.recall.query import keep_ends
+from mnemolog.projections.recall.wording import detect_languages, find_subject, load_vocabulary, split_words
+
+_READ_CHARACTERS = 1_000
+_YEARS = 30
+"""How many years before the newest message a date without a year is looked for."""
+_PAUSE_MICROSECONDS = DAY // 8
+"""A longer pause ends a sitting."""
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+class Topic(NamedTuple):
+    """The words that name a query's subject, its periods, and whether these alone select what is recalled."""
+
+    subject: Sequence[str]
+    periods: Sequence[Period] = ()
+    selects: bool = False
+
+
+def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
+    """Return what a question is about."""
+    text = keep_ends(question.text, _READ_CHARACTERS)
+    words = split_words(text)
+    languages = detect_languages(words)
+    now = question.now or _EPOCH
+    mentions = find_times(text, languages, now, _list_years(table.time, now))
+    subject = find_subject(words, languages[0])
+    last_time = _find_last_time(table, question, from_datetime(now)) if mentions.last_time else []
+    if not mentions.choices and not last_time:
+        return Topic(subject)
+
+    rest = split_words(mentions.rest)
+    language = min(languages, key=lambda one: len(find_subject(rest, one)))
+    vocabulary = load_vocabulary(language)
+    other_subject = set(find_subject(rest, language))
+    is_about_talk = vocabulary.talking.occur_in(words)
+    if is_about_talk:  # "What did Ann say yesterday?"
+        other_subject -= {word for name in table.speakers for word in split_words(name)}
+    looks_back = mentions.is_past or not rest or vocabulary.past.occur_in(rest)
+    if looks_back and not other_subject:
+        periods = [*last_time, *(_choose_year(choice, table.time, from_datetime(now)) for choice in mentions.choices)]
+        # Of a day on which nothing was said, the person may have told later.
+        if is_about_talk or mark_periods(table.time, periods).any():
+            return Topic(subject, periods, selects=True)
+    return Topic(subject, [*last_time, *(period for choice in mentions.choices for period in choice)])
+
+
+def mark_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Mask:
+    """Return which times lie in any of the periods."""
+    inside = np.zeros(len(times), bool)
+    for start, end in periods:
+        inside |= (start <= times) & (times < end)
+    return inside
+
+
+def _list_years(times: NDArray[np.int64], now: datetime) -> range:
+    if not len(times):
+        return range(now.year - 1, now.year + 1)
+    first, last = (_EPOCH.year + int(time / DAY // 365.25) for time in (times.min(), times.max()))
+    return range(max(first, last - _YEARS) - 1, last + 2)
+
+
+def _choose_year(periods: Sequence[Period], times: NDArray[np.int64], now: int) -> Period:
+    """Return the latest period that has begun, if possible one in which something was said."""
+    return max(periods, key=lambda period: (period.start <= now, mark_periods(times, [period]).any(), period.start))
+
+
+def _find_last_time(table: MessageTable, question: MessageQuestion, now: int) -> list[Period]:
+    """Return the last sitting before the one that goes on, if there is one."""
+    earlier = table.time <= now
+    ongoing = NONE if question.ongoing is None else table.conversations.get(question.ongoing, NONE)
+    if ongoing == NONE and len(table) and table.find_copies(question.text)[-1]:  # The caller has stored the turn.
+        ongoing = table.conversation[-1]
+    own = earlier & (table.conversation == ongoing)
+    earlier &= ~(own & (table.time >= _find_sitting(np.append(table.time[own], now)).start))
+    if not earlier.any():
+        return []
+    newest = np.flatnonzero(earlier & (table.time == table.time[earlier].max()))[-1]
+    return [_find_sitting(table.time[earlier & (table.conversation == table.conversation[newest])])]
+
+
+def _find_sitting(times: NDArray[np.int64]) -> Period:
+    """Return the period from the last long pause to the last of these times."""
+    ordered = np.sort(times)
+    pauses = np.flatnonzero(np.diff(ordered) > _PAUSE_MICROSECONDS)
+    return Period(int(ordered[pauses[-1] + 1 if len(pauses) else 0]), int(ordered[-1]) + 1)

@@ -1,0 +1,156 @@
+"""What enters a context, as a user of the client and of the shell sees it."""
+
+import asyncio
+from datetime import UTC, date, datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from mnemolog import AsyncMemory, Memory
+from mnemolog.client import Invalid
+from mnemolog.runtime.cli import main
+
+pytestmark = pytest.mark.unit
+NOW = datetime(2026, 3, 10, 20, 0, tzinfo=ZoneInfo("America/Los_Angeles"))
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("MNEMOLOG_MODEL", "hashing")
+        yield tmp_path_factory.mktemp("context") / "memory"
+
+
+@pytest.fixture(scope="module")
+def memory(folder):
+    with Memory(folder) as opened:
+        yield opened
+
+
+@pytest.fixture
+def user(request):
+    return request.node.name
+
+
+def list_texts(context):
+    return [item.text for item in context.items]
+
+
+def test_small_talk_gets_pinned_memories_unless_it_continues_a_request(memory, user):
+    memory.add("Allergic to peanuts.", user=user, pinned=True)
+    memory.add("Likes lemon cake.", user=user)
+    talk = memory.conversation("today", user=user)
+    assert list_texts(memory.context("hi", user=user)) == list_texts(talk.context("yes")) == ["Allergic to peanuts."]
+    talk.add_many([{"role": "user", "text": "Which cake shall I bake?"}, {"role": "assistant", "text": "A recipe?"}])
+    assert list_texts(talk.context("yes please")) == ["Allergic to peanuts.", "Likes lemon cake."]
+    assert len(talk.context("good morning").items) == 1
+    assert len(memory.context("hi", user=user, threshold=0).items) == 4
+    assert memory.context("hi", user=user, budget=20).pinned_omitted == 1
+
+
+def test_equal_texts_take_one_line_and_hide_no_others(memory, user):
+    copies = memory.add_many([{"text": "Daily  BRIEFING at nine"}] * 60, user=user)
+    memory.add("No football in any briefing that is sent", user=user)
+    memory.conversation("rule", user=user).add("user", "Keep the briefing short, if you can")
+    for day in range(30):
+        newest = memory.conversation(day, user=user).add("user", "Give me my briefing" + " " * day)
+    context = memory.context("Give me my briefing", user=user, budget=200)
+    assert len(context.items) == 4
+    assert {newest.id, max(copies, key=lambda entry: entry.created).id} < {item.id for item in context.items}
+    hits = memory.search_messages("Give me my briefing!", user=user, limit=100)
+    assert (len(hits), hits[1].conversation) == (31, "rule")
+
+
+def test_days_count_in_the_callers_zone(memory, user):
+    for name, said in (("before", "2026-03-08T23:30:00-07:00"), ("evening", "2026-03-09T19:30:00-07:00")):
+        memory.conversation(name, user=user).add("user", f"The {name} interview", created=said)
+    memory.add("An old note", user=user, created="2025-01-01")
+    for query in ("What did we discuss yesterday?", "What did we talk about last time?"):
+        assert memory.context(query, user=user, now=NOW).text.splitlines()[1:-1] == [
+            "Today is Tuesday, 2026-03-10 (America/Los_Angeles).",
+            "[2026-03-09] user: The evening interview",
+        ]
+    day = {"since": date(2026, 3, 8), "until": "2026-03-08", "now": NOW}
+    assert list_texts(memory.context("interview", user=user, **day)) == ["The before interview"]
+    assert memory.search_messages("What did I say on Sunday?", user=user, now=NOW)[0].conversation == "before"
+
+
+def test_filters_and_further_agents(memory, user):
+    for agent in ("assistant", "cook"):
+        for topic in ("food", "work"):
+            about = {"metadata": {"topic": topic}}
+            memory.add(f"tea note {agent} {topic}", user=user, agent=agent, **about)
+            memory.conversation(topic, user=user, agent=agent).add("user", f"tea chat {agent} {topic}", **about)
+    memory.add("tea of another person", user="bob", agent="cook")
+
+    def find(**options):
+        return set(list_texts(memory.context("tea", user=user, **options)))
+
+    assert find(where={"topic": "food"}) == {"tea note assistant food", "tea chat assistant food"}
+    assert find(where={"topic": "work"}, include=["messages"], also=["cook"]) == {
+        "tea chat assistant work",
+        "tea chat cook work",
+    }
+    assert len(find(include="memories", also="cook")) == 4
+    assert find(include=["memories"], threshold=0.99) == set()
+
+
+def test_only_speech_is_recalled(memory, user):
+    entry = memory.add("The door code is 4711.", user=user)
+    talk = memory.conversation("door", user=user)
+    stored = talk.add("user", f"{talk.context('door code?')}\n\nIs the door open?")
+    talk.add("assistant", "<think>The door code may be 4711.</think>The door is shut.")
+    memory.delete(entry.id)
+    assert list_texts(memory.context("door code", user=user)) == ["Is the door open?", "The door is shut."]
+    assert all("4711" not in hit.text for hit in memory.search_messages("4711", user=user))
+    assert "4711" in stored.text
+
+
+def test_a_correction_is_given_with_the_outdated_answer(memory, user):
+    entry = memory.add("Ann lives in Berlin.", user=user)
+    talk = memory.conversation("old", user=user)
+    talk.add("user", "Where is home?")
+    talk.add("assistant", "You live in Berlin.", given=[entry])
+    memory.update(entry.id, text="Ann lives in Lisbon.")
+    context = memory.context("Berlin", user=user, include=["messages"])
+    assert "You live in Berlin. [since changed: Ann lives in Lisbon.]" in context.text
+    assert [item.corrected_by for item in context.items if item.outdated] == [(entry.id,)]
+    assert memory.conversation("new", user=user).add("assistant", "Lisbon.", given=context) in memory.answers(entry.id)
+
+
+def test_a_day_of_expiry_lasts_to_its_end(memory, user):
+    day = datetime.now(UTC).date() + timedelta(1)
+    expires = memory.add("A voucher", user=user, expires=day).expires
+    assert (expires.date(), (expires + timedelta(microseconds=1)).date()) == (day, day + timedelta(1))
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"now": "2026-03-10T20:00[Mars/Olympus]"},
+        {"now": "2026-03-10T20:00[America]"},
+        {"now": "0001-01-01T00:00+05:00"},
+        {"threshold": 2},
+        {"include": []},
+        {"include": ["notes"]},
+        {"also": [""]},
+        {"where": {"a": {"$what": 1}}},
+    ],
+)
+def test_bad_options_are_refused_by_name(memory, options):
+    with pytest.raises(Invalid, match=next(iter(options))):
+        memory.context("hi", user="ann", **options)
+
+
+def test_the_other_client_and_the_shell_take_the_options(memory, folder, user, capsys):
+    memory.add("Cooks with ghee", user=user, agent="cook", created="2026-03-10T02:00:00Z")
+
+    async def ask():
+        async with AsyncMemory(folder) as other:
+            return await other.conversation("c", user=user).context("ghee", also=["cook"], now=NOW)
+
+    text = asyncio.run(ask()).text
+    assert "[2026-03-09] memory: Cooks with ghee" in text
+    options = ["--user", user, "--also", "cook", "--now", "2026-03-10T20:00[America/Los_Angeles]"]
+    assert main(["context", "ghee", "--data", str(folder), *options]) == 0
+    assert capsys.readouterr().out.strip() == text
