@@ -51,7 +51,8 @@ ENGLISH = Language(
         take_care talk_soon talk_later talk_to_you how_are_you how_are_you_doing how_are_you_today how_are_things
         how's_it_going how_is_it_going how_have_you_been how's_your_day how_is_your_day what's_up whats_up sup
         nice_to_meet_you nice_to_see_you have_a_nice_day have_a_good_day have_a_great_day have_a_good_one
-        have_a_nice_weekend have_a_good_weekend long_time_no_see welcome_back i'm_back""",
+        have_a_nice_weekend have_a_good_weekend long_time_no_see welcome_back i'm_back how_are_you_doing_today
+        how's_it_going_today how_was_your_day what's_new how_do_you_do hope_you're_well hope_you_are_well""",
     thanks="thanks thank_you thank_u thx ty tysm cheers appreciate appreciated",
     acknowledgements="""ok okay okey k kk alright all_right right yes yeah yep yup yea no nope nah sure fine good great
         cool nice perfect awesome excellent wonderful brilliant amazing fantastic lovely super sweet neat interesting

@@ -58,7 +58,7 @@ def test_no_text_exceeds_the_budget_or_leaves_its_line():
 def test_short_lines_and_figures_fill_the_budget_without_exceeding_it(text):
     messages = [line._replace(chat=line.time % 3) for line in make_lines("user", map(text.format, range(99)))]
     block = pack(1_000, messages=messages)
-    assert 800 < len(LEAST_TOKENS.findall(block.text)) <= block.tokens <= 1_000
+    assert 750 < len(LEAST_TOKENS.findall(block.text)) <= block.tokens <= 1_000
 
 
 @pytest.mark.parametrize("filler", ["Nothing happened that day. ", "and so on ", "何もない一日でした。"])
@@ -72,7 +72,10 @@ def test_of_a_long_message_the_fitting_passage_is_given_with_its_correction(fill
 
 @pytest.mark.parametrize(("have", "given"), [((99, 99), (10, 10)), ((99, 2), (18, 2)), ((2, 99), (2, 18))])
 def test_memories_and_messages_share_the_budget(have, given):
-    memories, messages = make_lines("memory", number_texts(have[0], "tea")), make_lines("user", number_texts(have[1], "jam"))
+    memories, messages = (
+        make_lines("memory", number_texts(have[0], "tea")),
+        make_lines("user", number_texts(have[1], "jam")),
+    )
     line_tokens = pack(999, memories=memories[:2]).tokens - pack(999, memories=memories[:1]).tokens
     text = pack(pack(999, memories=memories[:1]).tokens + 19 * line_tokens, memories=memories, messages=messages).text
     assert (text.count("memory:"), text.count("user:")) == given

@@ -64,12 +64,9 @@ def read(query):
         ("2026-03-07", 2, "What did we talk about last weekend?|上周末我们聊了什么"),
         ("2026-03-04", 8, "What did we discuss in the last 7 days?|What did we cover in the past week?"),
         ("2026-02-01", 28, "What did we discuss last month?|¿Qué hablamos el mes pasado?|上个月我们聊了什么"),
-        (
-            "2025-05-12",
-            1,
-            "What did we discuss on May 12th?|5月12日我们聊了什么|我们2025-05-12聊了什么|Was habe ich am 12.5.2025 gesagt?|"
-            "¿Qué dije el 12 de mayo?|Qu'ai-je dit le 12 mai 2025 ?|What did I say on Monday, 12 May?|五月十二号我说了什么",
-        ),
+        ("2025-05-12", 1, "What did we discuss on May 12th?|What did I say on Monday, 12 May?"),
+        ("2025-05-12", 1, "5月12日我们聊了什么|我们2025-05-12聊了什么|五月十二号我说了什么"),
+        ("2025-05-12", 1, "Was habe ich am 12.5.2025 gesagt?|¿Qué dije el 12 de mayo?|Qu'ai-je dit le 12 mai 2025 ?"),
     ],
 )
 def test_a_time_without_another_subject_selects_its_days_in_the_zone(first, days, queries):
