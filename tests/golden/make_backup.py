@@ -54,7 +54,7 @@ def say(user: str, text: str) -> tuple[str, dict, list[dict]]:
 
 
 def tell_story(release: Release) -> None:
-    """Erase something before the backup and something after it. Where there are holds, Ann is held during the backup."""
+    """Erase something before the backup and something after it. If there are holds, Ann is held in the backup."""
     release.run("clients", "create", "--tenant", "acme", "--id", "revoked")
     release.publish(
         *(remember("bob", text) for text in ("Bob likes tea.", "Bob has a typo.", "Bob has a secret.")),
