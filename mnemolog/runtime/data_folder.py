@@ -1,6 +1,6 @@
 """A data folder: an SQLite file, the vector index, a key, and the lock of the sequencer.
 
-Only the sequencer needs the lock. Other commands read while a server runs, and give it their commands through the file.
+The process with the lock is the only writer. Others may read the files meanwhile, and write as its guests (`sharing`).
 A worker that sequences on Kafka has a separate lock on its snapshots.
 """
 

@@ -91,6 +91,9 @@ class Ports:
             if ctx.principal.actor == OPERATOR or (action == "search" and ctx.principal.inspecting):
                 action = "audit"
             scope = UsageScope(agent, invoker, stream)
+            if ctx.usage is not None and not found:
+                # A short-lived program may be checking an erasure that no running process remembers.
+                scope, query = UsageScope(), None
             self.recorder.record_read(ctx.tenant, ctx.principal.actor, action, scope, found, query, mode=ctx.usage)
 
     async def use_usage_log(self, work: Callable[[Usage], Awaitable[_T]]) -> _T:

@@ -105,9 +105,11 @@ def test_guarantee_7_a_person_goes_and_a_repeat_spares_what_is_new(site, entry):
 def test_guarantee_7_a_killed_erasure_ends_at_its_edge(site, entry):
     ann = Person(site)
     site.kill_trigger.touch()
-    assert site.forget(entry, ann.name, "key") is None
+    # Beside a folder's server, the server does a command's work and is killed. The command then finishes it alone.
+    as_guest = entry == "cli" and type(site) is ServerSite
+    assert (site.forget(entry, ann.name, "key") is not None) == as_guest
     assert not site.kill_trigger.exists()
-    if entry != "cli":
+    if entry != "cli" or as_guest:
         site.restart()
     with site.open() as memory:
         for agent in AGENTS:

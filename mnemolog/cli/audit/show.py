@@ -216,6 +216,8 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
         sys.stderr.write(f"{more} older records are not shown; see --limit\n")
     if not records:
         sys.stderr.write("nobody has read anything of this kind\n")
+        if settings.runtime == "embedded":
+            sys.stderr.write("(a program that opens the folder itself records its reads only with MNEMOLOG_USAGE)\n")
         return 1
     return 0
 

@@ -276,7 +276,7 @@ class LogLoop:
     def _run(self) -> None:
         try:
             with self._folder.translate_errors():
-                asyncio.run(self._main())
+                run_blocking(self._main())
         except BaseException as error:  # noqa: BLE001 -- the thread ends, and the process must know
             self.failed = error
             if self._started.is_set():

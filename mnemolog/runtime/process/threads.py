@@ -14,9 +14,9 @@ import logging
 import os
 import sys
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 _log = logging.getLogger(__name__)
@@ -41,6 +41,26 @@ def join_thread(thread: threading.Thread, what: str) -> None:
         thread.join()
 
 
+@contextmanager
+def open_runner(
+    create_loop: Callable[[], asyncio.AbstractEventLoop] = asyncio.new_event_loop,
+) -> Iterator[asyncio.Runner]:
+    """Provide an `asyncio.Runner` that can also be closed while Python is ending.
+
+    Closing starts a thread to shut the loop's executor down, which Python 3.12.0 to 3.12.2 refuse by then. The loop is
+    closed all the same, and Python itself ends the executor's threads.
+    """
+    runner = asyncio.Runner(loop_factory=create_loop)
+    try:
+        yield runner
+    finally:
+        try:
+            runner.close()
+        except RuntimeError:
+            if not _is_shutting_down():
+                raise
+
+
 def run_blocking(work: Coroutine[Any, Any, None]) -> None:
     """Run a coroutine to its end on a loop of its own, also if the caller's thread runs another."""
     running = None
@@ -48,7 +68,7 @@ def run_blocking(work: Coroutine[Any, Any, None]) -> None:
         running = asyncio.get_running_loop()
     if running is None:
         # Unlike `asyncio.run`, this leaves the loop alone that the program may have set for its thread.
-        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        with open_runner() as runner:
             runner.run(work)
     else:
         with ThreadPoolExecutor(1, "mnemolog-blocking") as other:
@@ -113,7 +133,7 @@ class HostedThread:
 
     def _run(self) -> None:
         try:
-            with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+            with open_runner(lambda: self._loop) as runner:
                 runner.run(self._hosted.run())
         except BaseException as error:  # noqa: BLE001 -- the thread ends, and the process must know
             if isinstance(error, RuntimeError) and _is_shutting_down():

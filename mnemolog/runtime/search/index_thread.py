@@ -22,7 +22,7 @@ from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.process.threads import DetachedThread, join_thread
+from mnemolog.runtime.process.threads import DetachedThread, join_thread, run_blocking
 from mnemolog.runtime.process.watermark import Watermark
 from mnemolog.runtime.search.model import LazyIndex, load_indexed
 from mnemolog.runtime.settings.settings import Settings
@@ -178,14 +178,14 @@ class IndexThread:
         def load() -> None:
             self.loading.load(wanted=lambda: not self._stopping.is_set())
             if not first.acquire(blocking=False) and self.loading.ready:
-                asyncio.run(self.loading.close())
+                run_blocking(self.loading.close())
 
         model = DetachedThread(load, "mnemolog-model")
         model.start()
         while model.is_alive() and not self._stopping.is_set():
             model.join(_IDLE)
         if not first.acquire(blocking=False) and self.loading.failed is None:
-            asyncio.run(self._main())
+            run_blocking(self._main())
 
     async def _main(self) -> None:
         try:

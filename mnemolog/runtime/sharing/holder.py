@@ -21,6 +21,7 @@ from mnemolog.runtime.data_folder import Folder, SequencingLock, check_clock
 from mnemolog.runtime.embedded.parts import Parts
 from mnemolog.runtime.embedded.scrubbing import is_dirty, is_quick
 from mnemolog.runtime.embedded.tenants import choose_tenant
+from mnemolog.runtime.process.threads import open_runner
 from mnemolog.runtime.settings.settings import OF_EMBEDDING, Settings
 from mnemolog.runtime.sharing.command_calls import dump_error, dump_outcomes, parse_commands, parse_reads
 from mnemolog.runtime.sharing.guest import Guest
@@ -243,7 +244,7 @@ class HolderThread(threading.Thread):
                 self.folder.token_key()  # marks the folder as used, so that the loss of its database is noticed
             parts = Parts(self._settings, self.folder, signatory)
             parts.on_failure(self.stop)
-            with parts, asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+            with parts, open_runner(lambda: self._loop) as runner:
                 runner.run(self._serve(parts))
         except BaseException as error:
             if self.dispatcher.done():

@@ -143,9 +143,14 @@ class FolderLease:
         if erased and not self._folder.is_closed_with(self):  # closing does the same, and reports a failure
             _require_success(self._folder.call(Call(FINISH_ERASURES, actor=self._actor), self._patience))
 
-    def finish(self) -> None:
-        """End idle learning, have this lease's reads recorded, and its erasures finished or the reason logged."""
+    def finish(self, *, closing: bool = False) -> None:
+        """End idle learning, have this lease's reads recorded, and its erasures finished or the reason logged.
+
+        If this process is `closing` the folder as its holder, that does the last two, and needs no new thread for them.
+        """
         self._stop_idle_learning()
+        if closing:
+            self.has_erased = self._records_reads = False
         if self._records_reads:
             self._records_reads = False
             self._folder.tell_holder(Call(RECORD_READS))
@@ -254,8 +259,12 @@ class _SharedFolder:
 
     def is_closed_with(self, lease: FolderLease) -> bool:
         """Return whether a command holds the folder here, and releasing this lease closes it."""
+        return not self._settings.model and self.is_held_here() and self.leases == {lease}
+
+    def is_held_here(self) -> bool:
+        """Return whether a thread of this process is the holder."""
         holder = self._holder
-        return not self._settings.model and holder is not None and holder.is_alive() and self.leases == {lease}
+        return holder is not None and holder.is_alive()
 
     def interrupt(self, lease: FolderLease) -> None:
         """End the calls to another process if this lease is the only one. They are not repeated."""
@@ -403,7 +412,7 @@ def _let_go_of_all() -> None:
         folders = list(_folders.values())
     for folder in folders:
         for lease in folder.leases.copy():
-            lease.finish()
+            lease.finish(closing=folder.is_held_here())
         folder.let_go()
     finish_loading()
 

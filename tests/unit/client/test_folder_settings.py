@@ -178,13 +178,40 @@ def test_idle_learning_outlasts_the_holder_and_ends_with_its_program(folder, end
 
 def test_each_program_decides_what_is_recorded_of_its_reads(folder, capsys):
     with Memory(folder) as holder:
-        holder.search("unrecorded", user="ann")
+        holder.add_many([{"text": "asked", "user": user} for user in ("ann", "bob", "eve")])
+        holder.search("asked", user="ann")
         for user, usage in {"bob": "counts", "eve": "queries"}.items():
             with Memory(folder, settings={"usage": usage}) as memory:
                 memory.search(f"asked by {user}", user=user)
     assert main(["audit", "usage", f"--data={folder}", "--tenant=local", "--json"]) == 0
     usage = capsys.readouterr().out
     assert [text in usage for text in ('"ann"', '"bob"', "asked by bob", "asked by eve")] == [False, True, False, True]
+
+
+def test_checking_an_erasure_does_not_store_the_person_again(folder):
+    with Memory(folder, settings={"usage": "queries"}) as memory:
+        memory.add("Tea.", user="annabel")
+        memory.forget(user="annabel")
+    with Memory(folder, settings={"usage": "queries"}) as memory:
+        assert not memory.search("Is annabel gone?", user="annabel")
+    assert b"annabel" not in read_folder(folder)
+
+
+def test_a_program_ends_quietly_where_python_starts_no_more_threads(folder):
+    """As Python 3.12.0 to 3.12.2 behave once the main thread has ended."""
+    program = """if True:
+        import sys, threading
+        from mnemolog import Memory
+        memory = Memory(sys.argv[1], settings={"usage": "counts"})
+        memory.delete(memory.add("An okapi.", user="ann").id)
+        memory.add("Tea.", user="ann")
+        memory.search("tea", user="ann")
+        def refuse(thread):
+            raise RuntimeError("can't create new thread at interpreter shutdown")
+        threading.Thread.start = refuse
+    """
+    ended = subprocess.run([sys.executable, "-c", program, folder], capture_output=True, text=True, check=True)
+    assert (ended.stderr, b"okapi" in read_folder(folder)) == ("", False)
 
 
 @pytest.mark.slow

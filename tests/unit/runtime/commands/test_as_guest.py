@@ -45,9 +45,10 @@ def test_a_command_works_through_the_holder_under_its_own_name(run, data, exclus
 
 def test_a_search_text_does_not_come_back_after_its_tenant_was_erased(run, data):
     with Memory(data, settings={"usage": "queries"}) as memory:
-        memory.add("Bob's note.", user="bob")
+        memory.add("Her lawyer is Bob.", user="carol")
         memory.search("divorce lawyer", user="carol")
         assert run("erase", "tenant", "local").code == 0
+        memory.add("She likes rainy weather.", user="carol")
         memory.search("weather", user="carol")
     usage = run("audit", "usage", "--tenant", "local", "--json").out
     assert ("weather" in usage, "divorce" in usage) == (True, False)
