@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import NamedTuple, cast
 
 from mnemolog.domain.aggregates.memory import SUPERSEDED
@@ -129,12 +129,20 @@ class Provenance:
         return cast("Sequence[MemoryRow]", memories), cast("Sequence[MessageRow]", messages)
 
     async def find_waiting(
-        self, partition: int, before: int, after: Place | None
+        self, partition: int, before: int, after: Place | None, tags: Container[str | None] = (None,)
     ) -> tuple[Sequence[WaitingConversation], Place | None]:
-        """Return conversations with a message that has waited since before a time (µs), and where more follow."""
+        """Return conversations with a message that has waited since before a time (µs), and where more follow.
+
+        Only the messages for the endpoints with these `tags` count.
+        """
         page = await self._store.page(partition, keys.UNLEARNED, limit=_PAGE, after=after)
-        due = [(tenant_of(key), row["agent"], row["invoker"], row["group"]) for at, key, row in page if at < before]
-        return [WaitingConversation(*one) for one in dict.fromkeys(due)], page[-1][:2] if len(due) == _PAGE else None
+        due = [(key, row) for at, key, row in page if at < before]
+        waiting = [
+            WaitingConversation(tenant_of(key), row["agent"], row["invoker"], row["group"])
+            for key, row in due
+            if row.get("learner") in tags
+        ]
+        return list(dict.fromkeys(waiting)), page[-1][:2] if len(due) == _PAGE else None
 
     async def read_spent_tokens(self, tenant: str, day: int) -> int:
         """Return the tokens that learning has cost on a day, which is counted from 1970."""

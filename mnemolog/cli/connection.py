@@ -11,7 +11,7 @@ from typing import Any
 from mnemolog.cli.terminal.options import add_common_options, add_json_option
 from mnemolog.client import Memory
 from mnemolog.runtime.settings.environment import read_server_variables
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.settings.settings import OF_FOLDER, Settings
 
 
 def add_connection_options(parser: argparse.ArgumentParser, *, json: bool = True) -> None:
@@ -38,6 +38,9 @@ def read_client_arguments(settings: Settings, options: argparse.Namespace) -> di
     """Return the arguments for `Memory` or `AsyncMemory`."""
     if url := find_server(options):
         return {"where": url, "token": options.token, "tenant": options.tenant}
+    if getattr(options, "dry_run", False):  # a preview does not change what the folder keeps
+        for name in OF_FOLDER:
+            options.named.pop(name, None)
     return {"where": settings.data, "settings": options.named, "tenant": options.tenant}
 
 

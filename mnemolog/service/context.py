@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from mnemolog.domain.aggregates.access import Right
+from mnemolog.domain.aggregates.message import OwnLearner
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.records import Position
 from mnemolog.service.errors import Failure, ServiceError, invalid_argument, not_found_error
@@ -98,8 +99,8 @@ class Context:
     """The size of the request, if known. Commands made from a small one need not be measured."""
     usage: str | None = None
     """What to record of this call's reads, if its program has its own setting: counts, queries or off."""
-    idle_learner: str | None = None
-    """The tag of the program's endpoint that is to learn from new messages; empty for none, None for the server's."""
+    own_learner: OwnLearner | None = None
+    """The language model of the calling program, if it has its own. No other reads its messages unasked."""
     on_progress: OnProgress = ignore_progress
     """Told how far a long call has come, from any thread."""
     command_id: str | None = None

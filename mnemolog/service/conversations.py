@@ -149,9 +149,9 @@ class Conversations(UseCases):
 
 def _address_to_learner(ctx: Context, part: message.NewMessage) -> message.NewMessage:
     """Name the endpoint that may read a message, if the caller has its own. Imports are never read unasked."""
-    if ctx.idle_learner is None or part.created is not None:
+    if ctx.own_learner is None or part.created is not None:
         return part
-    return part.model_copy(update={"learner": ctx.idle_learner})
+    return part.model_copy(update={"learner": ctx.own_learner})
 
 
 def _make_target(ctx: Context, request: ConversationName) -> message.Conversation:

@@ -6,7 +6,7 @@ Only marked messages are read: those that were written, and not imported, while 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 
 from mnemolog.domain.aggregates.message import Conversation
 from mnemolog.domain.ports.queries import Filter, MessageRow
@@ -28,7 +28,10 @@ _PIECES = 10
 
 
 class IdleLearning:
-    """Learns after `idle` seconds without a new message, from the messages that are `mine`: by default a server's."""
+    """Learns after `idle` seconds without a new message.
+
+    It reads only the messages for the endpoints with these `tags`. None stands for the writers without an endpoint.
+    """
 
     def __init__(
         self,
@@ -36,9 +39,9 @@ class IdleLearning:
         provenance: Provenance,
         clock: Callable[[], int],
         idle: float,
-        mine: Callable[[MessageRow], bool] = lambda row: "learner" not in row,
+        tags: Container[str | None] = (None,),
     ) -> None:
-        self._mine = mine
+        self._tags = tags
         self._learner, self._provenance, self._clock, self._idle = learner, provenance, clock, int(idle * SECOND)
         self._backoffs: dict[int, Backoff] = {}  # by hash, so that no erased name stays here
         self._cursors: dict[int, Place | None] = {}
@@ -48,7 +51,9 @@ class IdleLearning:
         self._backoffs = {name: backoff for name, backoff in self._backoffs.items() if not backoff.stale}
         for one in partitions:
             before = self._clock() - self._idle
-            waiting, self._cursors[one] = await self._provenance.find_waiting(one, before, self._cursors.get(one))
+            waiting, self._cursors[one] = await self._provenance.find_waiting(
+                one, before, self._cursors.get(one), self._tags
+            )
             for talk in waiting:
                 if not await self._try_learning(talk, before):
                     break
@@ -78,7 +83,7 @@ class IdleLearning:
         target = Conversation(agent=talk.agent, invoker=talk.user, group=talk.name)
         for _ in range(_PIECES):
             learned = await self._learner.learn_piece(
-                ctx, target, lambda row: _is_waiting(row) and self._mine(row), after
+                ctx, target, lambda row: _is_waiting(row) and row.get("learner") in self._tags, after
             )
             if (after := parse_cursor(learned.next)) is None:
                 return

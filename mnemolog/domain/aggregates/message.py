@@ -78,12 +78,19 @@ class Given(Part):
     version: Annotated[int, Field(ge=1, lt=2**53)]
 
 
+class OwnLearner(Part):
+    """A program's language model: a tag of its `endpoint`, and whether the program learns `when_idle`."""
+
+    endpoint: Annotated[str, Field(min_length=1, max_length=64)]
+    when_idle: bool
+
+
 class NewMessage(Part):
     """A message as the caller sent it.
 
     `created`: when it was said, if it comes from another system. `name`: its speaker. `title`: the conversation's title
     from now on. `given`: what its writer was given to answer with; an empty list records that there was nothing.
-    `learner`: the tag of the only endpoint that may learn from it unasked; empty for none. Otherwise the rules decide.
+    `learner`: the writer's own language model, which is the only one that may learn from it unasked.
     """
 
     role: MessageRole
@@ -93,7 +100,7 @@ class NewMessage(Part):
     name: Name | None = None
     title: Name | None = None
     given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] | None = None
-    learner: Annotated[str, Field(max_length=64)] | None = None
+    learner: OwnLearner | None = None
 
 
 class AddMessage(Command):
@@ -295,9 +302,9 @@ def add(seen: StateReader, case: DecisionContext, command: AddMessage | AddMessa
     for nth, part in enumerate(command.parts):
         fields = dump_given(part)
         fields.pop("learner", None)
-        wanted = case.rules.learning if part.learner is None else bool(part.learner)
+        wanted = case.rules.learning or (part.learner is not None and part.learner.when_idle)
         if wanted and part.role in SPOKEN_ROLES and part.created is None:  # not for imports
-            fields |= {"learn": True, **nonempty(learner=part.learner)}
+            fields |= {"learn": True, **nonempty(learner=part.learner and part.learner.endpoint)}
         drafts.append(Draft(name, entry(case.new_id(nth)), MessageAdded(**whose, number=number + nth, **fields), nth))
     return drafts
 

@@ -7,7 +7,6 @@ import logging
 import secrets
 from collections.abc import Awaitable, Callable, Iterable
 
-from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import Search
 from mnemolog.domain.ports.storage import Embedder, Store
 from mnemolog.domain.values.errors import MnemologError
@@ -62,7 +61,8 @@ class ExtractionLoop:
         share: Callable[[], Iterable[int]] = lambda: [0],
     ) -> None:
         self._sessions = SessionLearning(learner, StoreDue(store, partitions))
-        self._conversations = IdleLearning(learner, Provenance(store, partitions), now, settings.learn_after)
+        tags = {None, settings.tag_extract_url()}
+        self._conversations = IdleLearning(learner, Provenance(store, partitions), now, settings.learn_after, tags)
         self._idle, self._share = settings.learn_after, share
         self._stopping = asyncio.Event()
 
@@ -81,11 +81,9 @@ class ExtractionLoop:
                 group.create_task(_repeat(self._conversations.learn_due, self._share, min(_PAUSE, self._idle)))
 
 
-async def learn_idle_conversations(
-    settings: Settings, store: Store, learner: Learner, mine: Callable[[MessageRow], bool]
-) -> None:
-    """Learn for one program on a folder, from the messages that are its own, until this is cancelled."""
-    conversations = IdleLearning(learner, Provenance(store, 1), now, settings.learn_after, mine)
+async def learn_idle_conversations(settings: Settings, store: Store, learner: Learner) -> None:
+    """Learn for one program on a folder, from the messages for its endpoint, until this is cancelled."""
+    conversations = IdleLearning(learner, Provenance(store, 1), now, settings.learn_after, {settings.tag_extract_url()})
     await _repeat(conversations.learn_due, lambda: [0], min(_PAUSE, settings.learn_after))
 
 

@@ -5,10 +5,12 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, get_type_hints
+from urllib.parse import urlsplit
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.rules import Rules
@@ -28,20 +30,6 @@ SECRETS = frozenset(
     }
 )
 """Settings that are never shown. Each may also be read from a file, with `…_file`."""
-OF_FOLDER = frozenset({"never", "command_days", "grace_days", "retention_at", "retention_zone", "retention_rate"})
-"""Settings that a data folder keeps: they hold for whoever opens it."""
-OF_PROGRAM = frozenset(
-    {
-        *("extract_url", "extract_key", "extract_model", "extract_wait", "extract_proxy", "extract_piece"),
-        *("learn_after", "learn_replaces", "learn_tokens", "usage"),
-    }
-)
-"""Settings that apply to the calls of the program that names them, whoever holds the folder."""
-OF_EMBEDDING = frozenset(
-    {"model", "models", "embedder", "embed_url", "embed_key", "embed_wait", "embed_dimensions"}
-    | {"embed_query_prefix", "embed_text_prefix"}
-)
-"""Settings of the embedding model, which all programs on a folder share."""
 
 
 _PASSWORD = re.compile(r"(?P<user>(?<=://)[^/@,\s:]*:)[^/,\s]*(?=@)|(?P<query>[?&]password=)[^&,\s]*")
@@ -254,6 +242,15 @@ class Settings:
         form = self.embed_dimensions, self.embed_query_prefix, self.embed_text_prefix
         return f"{self.embed_url.rstrip('/')} {form}"
 
+    def tag_extract_url(self) -> str:
+        """Return what stands for the language model's endpoint in the log; empty if there is none.
+
+        A URL's user and query are left out, because they may contain a key.
+        """
+        url = urlsplit(self.extract_url)
+        endpoint = f"{url.netloc.rpartition('@')[2]}{url.path.rstrip('/')}"
+        return hashlib.sha256(endpoint.encode()).hexdigest()[:16] if endpoint else ""
+
     def rules(self) -> Rules:
         """Return the settings that decisions depend on."""
         return Rules(
@@ -277,3 +274,9 @@ def _read_descriptions() -> dict[str, str]:
 
 MEANINGS = _read_descriptions()
 """The meaning of each setting, for the documentation and `mnemolog config show`."""
+OF_FOLDER = frozenset({"never", "command_days", "grace_days", "retention_at", "retention_zone", "retention_rate"})
+"""Settings that a data folder keeps: they hold for whoever opens it."""
+OF_PROGRAM = frozenset(name for name in MEANINGS if name.startswith(("extract_", "learn_", "usage")))
+"""Settings that apply to the calls of the program that names them, whoever holds the folder."""
+OF_EMBEDDING = frozenset(name for name in MEANINGS if name.startswith(("model", "embed")))
+"""Settings of the embedding model, which all programs on a folder share."""

@@ -6,15 +6,13 @@ A program sends these settings with each call, so they work with any holder, and
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import json
 import time
 from dataclasses import replace
 from functools import cached_property
-from urllib.parse import urlsplit
 
 from mnemolog.domain.aggregates.access import RIGHTS
-from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.aggregates.message import OwnLearner
 from mnemolog.runtime.embedded.parts import Parts
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.sharing.protocol import Call
@@ -36,6 +34,10 @@ class Program:
         self._parts = parts
         self._usage = values.get("usage", default_usage)
         self._settings = replace(Settings(), **values)
+        endpoint = self._settings.tag_extract_url()
+        self._own_learner = (
+            OwnLearner(endpoint=endpoint, when_idle=self._settings.learn_after > 0) if endpoint else None
+        )
         self._idle_turn = asyncio.Lock()
 
     @cached_property
@@ -47,10 +49,9 @@ class Program:
     def make_context(self, call: Call) -> Context:
         """Return the context of one of the program's calls."""
         ctx = Context(Principal(call.tenant, call.actor, rights=RIGHTS), call.key, usage=self._usage)
+        ctx.own_learner = self._own_learner
         if call.on_progress is not None:
             ctx.on_progress = call.on_progress
-        if self._settings.extract_url:
-            ctx.idle_learner = self._tag if self._settings.learn_after else ""
         return ctx
 
     async def learn_when_idle(self) -> None:
@@ -58,22 +59,12 @@ class Program:
         from mnemolog.runtime.extraction.loop import learn_idle_conversations
 
         async with self._idle_turn:
-            await learn_idle_conversations(self._settings, self._parts.core.store, self._learner, self._is_mine)
+            await learn_idle_conversations(self._settings, self._parts.core.store, self._learner)
 
     def is_unused(self) -> bool:
         """Return whether the program has probably ended."""
         return not self._idle_turn.locked() and time.monotonic() - self.used_at > _UNUSED_SECONDS
 
-    def _is_mine(self, row: MessageRow) -> bool:
-        return row.get("learner") == self._tag
-
     @cached_property
     def _learner(self) -> Learner:
         return self._parts.build_learner(self._settings)
-
-    @cached_property
-    def _tag(self) -> str:
-        """Stands for the endpoint in the log. A URL's user and query are left out, because they may contain a key."""
-        url = urlsplit(self._settings.extract_url)
-        endpoint = f"{url.netloc.rpartition('@')[2]}{url.path.rstrip('/')}"
-        return hashlib.sha256(endpoint.encode()).hexdigest()[:16]

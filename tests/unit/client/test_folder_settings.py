@@ -243,6 +243,9 @@ def test_a_server_follows_a_new_grace_and_leaves_a_programs_texts_alone(folder, 
         until(lambda: plain.list(user="ann"))
         plain.retire(plain.list(user="ann")[0].id)
         until(lambda: not plain.list(user="ann", retired=True))
+        with Memory(folder, **learn_at(servers)) as same:
+            same.conversation("same", user="eve").add("user", "I ski.")
+        until(lambda: plain.list(user="eve"))
         assert "mumps" not in "".join(servers.questions)
 
 
