@@ -80,7 +80,7 @@ class Bench:
 
     async def say(self, command: Command) -> Outcome:
         """Submit a command, which must be accepted."""
-        outcome = await self.core.submit(envelope(command))
+        outcome = await self.core.commands.submit(envelope(command))
         if not isinstance(outcome.result, Accepted):
             raise TypeError(outcome)
         return outcome
@@ -177,11 +177,11 @@ async def sweep(bench: Bench, count: int) -> None:
     # Only a few, because undecided ones stay in the index and slow down the next reads.
     few = await oldest(bench, min(_FEW, count // 10))
     await measure_sweep("proposed, and nobody decides", make_sweeper(bench, refused).sweep(few))
-    await measure_sweep("swept alone", make_sweeper(bench, bench.core.propose).sweep(due))
+    await measure_sweep("swept alone", make_sweeper(bench, bench.core.commands.propose).sweep(due))
     due = await oldest(bench, count // 10)
 
     async def work() -> None:
-        await measure_sweep("swept beside users", make_sweeper(bench, bench.core.propose).sweep(due))
+        await measure_sweep("swept beside users", make_sweeper(bench, bench.core.commands.propose).sweep(due))
 
     await bench.beside("sweep", work)
 

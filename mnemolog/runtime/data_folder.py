@@ -46,6 +46,8 @@ class Folder:
     def __init__(self, path: Path) -> None:
         """Create the folder if necessary. Raises Unavailable if that fails."""
         self.path = path
+        self._frozen_at: int | None = None
+        """When the database was last changed (ns), if it was opened frozen."""
         self._pinned: dict[Path, tuple[int, int]] = {}
         try:
             path.mkdir(parents=True, exist_ok=True)
@@ -97,7 +99,9 @@ class Folder:
         return is_in_place(self.database) and not is_in_place(log) and not (log.exists() and log.stat().st_size)
 
     def is_removed(self) -> bool:
-        """Return whether a pinned file has been deleted, moved or replaced."""
+        """Return whether a pinned file has been deleted, moved or replaced, or a frozen folder must be reopened."""
+        if self.opened_frozen:
+            return not self.is_frozen() or self.database.stat().st_mtime_ns != self._frozen_at
         return any(identify_file(path) != identity for path, identity in self._pinned.items())
 
     def require_in_place(self) -> None:
@@ -115,6 +119,17 @@ class Folder:
             frozen = self.is_frozen()
             self._check_whole(frozen=frozen)
             return SqliteLog(self.database, now, frozen=frozen)
+
+    def open_frozen(self) -> bool:
+        """If the folder `is_frozen`, read it without its lock from now on; return whether it is."""
+        if self.is_frozen():
+            self._frozen_at = self.database.stat().st_mtime_ns
+        return self.opened_frozen
+
+    @property
+    def opened_frozen(self) -> bool:
+        """Whether `open_frozen` has succeeded."""
+        return self._frozen_at is not None
 
     def has_database(self) -> bool:
         """Return whether the SQLite file exists, and is not empty."""
@@ -139,6 +154,8 @@ class Folder:
             yield
         except (sqlite3.OperationalError, OSError) as error:
             message = f"the data folder {self.path} cannot be written ({error}); check its owner and free space"
+            if self.has_database():
+                message += ". `mnemolog repair` can copy it to another disk"
             raise Unavailable(message) from error
         except sqlite3.DatabaseError as error:
             raise corruption_error(self.database, error) from error
@@ -207,7 +224,7 @@ class Folder:
 
     def usage(self) -> SqliteUsage:
         """Open the usage log. Raises Unavailable."""
-        return SqliteUsage(self.database)
+        return SqliteUsage(self.database, frozen=self.is_frozen())
 
     def token_key(self) -> bytes:
         """Return the key that signs access tokens. It is created at first use, readable by its owner only.

@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, decode_usage, encode_usage
-from mnemolog.workers.log.sqlite import connect, corruption_error, translate_errors
+from mnemolog.workers.log.sqlite import connect, connect_frozen, corruption_error, translate_errors
 from mnemolog.workers.log.sqlite_scrub import ERASED
 from mnemolog.workers.log.sqlite_scrub import SCHEMA as _SLACK
 
@@ -48,12 +48,13 @@ class SqliteUsage:
     damaged.
     """
 
-    def __init__(self, path: Path) -> None:
-        """Open or create the table."""
+    def __init__(self, path: Path, *, frozen: bool = False) -> None:
+        """Open or create the table. That of a `frozen` file can only be read."""
         self._path = path
         with self._translate_errors():
-            self._database = connect(path, durable=False)
-            self._database.executescript(_SCHEMA + _SLACK)
+            self._database = connect_frozen(path) if frozen else connect(path, durable=False)
+            if not frozen:
+                self._database.executescript(_SCHEMA + _SLACK)
 
     async def write(self, records: Sequence[UsageRecord]) -> None:
         """Store records; of those with the same key, the newest stays."""

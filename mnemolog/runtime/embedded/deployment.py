@@ -15,7 +15,7 @@ from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
-from mnemolog.domain.values.errors import Corrupt
+from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.runtime.data_folder import Folder, SequencingLock, require_folder
 from mnemolog.runtime.embedded.remains import find_remains
 from mnemolog.runtime.embedded.views import open_views, replace_views
@@ -82,6 +82,9 @@ class DataFolder:
         """Open the index in the folder."""
         from mnemolog.projections.edge_index.dump import EdgeDump
 
+        if self._settings.data.is_dir() and Folder(self._settings.data).is_frozen():
+            message = "the vector index cannot be opened on a full or read-only disk"
+            raise Unavailable(message)
         return EdgeDump(self._settings.data / "vectors")
 
     def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:

@@ -21,6 +21,7 @@ from mnemolog.runtime.bootstrap import Backend, build_services
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.deployment import DataFolder
+from mnemolog.runtime.embedded.frozen_log import FrozenLog
 from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.embedded.scrubbing import is_quick, report_failure, scrub_vectors
 from mnemolog.runtime.embedded.self_check import SelfCheck
@@ -62,18 +63,12 @@ class Parts:
         counted = Recorder(
             now, secrets.token_bytes, counts=settings.usage != "off", queries=settings.usage == "queries"
         )
+        self._folder = folder
+        self._recorder = counted
+        self._signatory = signatory
         with folder.translate_errors():
-            self.core = core = LogLoop(
-                folder,
-                settings.rules(),
-                write_wait=settings.write_wait,
-                command_days=settings.command_days,
-                upkeep=bool(settings.model),
-                recorder=counted,
-                watch=watch,
-                encode=signatory.encode,
-                night=lambda at: NightlySchedule(self.settings.retention_at, self.settings.retention_zone).last(at),
-            )
+            self.core = core = self._open_log()
+        maintains = bool(settings.model) and isinstance(core, LogLoop)
 
         @asynccontextmanager
         async def open_sources() -> AsyncIterator[tuple[Log, Store]]:
@@ -84,12 +79,10 @@ class Parts:
                 await log.close()
 
         self.index = IndexThread(open_sources, make_lazy_index(folder, settings), projected=core.projected, watch=watch)
-        self._folder = folder
-        self._recorder = counted
-        self._retention = self._make_retention() if settings.model else None
+        self._retention = self._make_retention() if maintains else None
         self._beside = [HostedThread("mnemolog-usage", UsageFlusher(counted, DataFolder(settings).usage))]
         checking = SelfCheck(folder.connection, core.store, folder.path / "last-whole", now)
-        if settings.model:
+        if maintains:
             self._beside.append(HostedThread("mnemolog-self-check", checking))
         self._asked = WaitingEmbedder(self.index.loading, settings.search_wait)
         open_search = partial(  # each event loop needs its own
@@ -104,16 +97,15 @@ class Parts:
         if settings.extract_url:
             from mnemolog.runtime.extraction.loop import ExtractionLoop, build_learner
 
-            learner = build_learner(settings, core.propose, core.store, 1, open_search(), self._asked)
+            learner = build_learner(settings, core.commands.propose, core.store, 1, open_search(), self._asked)
             extraction = ExtractionLoop(settings, core.store, learner)
             self._beside.append(HostedThread("mnemolog-extraction", extraction))
-        self._signatory = signatory
         self._checking = checking
         self._backend = Backend(
             settings=settings,
             deployment=DataFolder(settings),
             store=core.store,
-            propose=propose_each(core.submit),
+            propose=propose_each(core.commands.submit),
             search=WatchedSearch(open_search(), watch.metrics),
             embedder=self._asked,
             ready=self._check_readiness,
@@ -121,10 +113,25 @@ class Parts:
         )
         self.services = build_services(self._backend)
         self._stack = ExitStack()
-        self._people = PeopleUpkeep(core.propose, core.store)
+        self._people = PeopleUpkeep(core.commands.propose, core.store)
+
+    def _open_log(self) -> LogLoop | FrozenLog:
+        if self._folder.opened_frozen:
+            return FrozenLog(self._folder)
+        return LogLoop(
+            self._folder,
+            self.settings.rules(),
+            write_wait=self.settings.write_wait,
+            command_days=self.settings.command_days,
+            upkeep=bool(self.settings.model),
+            recorder=self._recorder,
+            watch=self._watch,
+            encode=self._signatory.encode,
+            night=lambda at: NightlySchedule(self.settings.retention_at, self.settings.retention_zone).last(at),
+        )
 
     @property
-    def _all(self) -> tuple[LogLoop | HostedThread, ...]:
+    def _all(self) -> tuple[LogLoop | FrozenLog | HostedThread, ...]:
         return (self.core, *self._list_threads())
 
     def _list_threads(self) -> list[HostedThread]:
@@ -135,7 +142,9 @@ class Parts:
 
         folder, core = self._folder, self.core
         places = [vectors(folder.vectors), core.not_scrubbed]
-        ports = RetentionPorts(core.propose, core.store, folder.usage(), tidy=partial(drop_forgotten, folder.vectors))
+        ports = RetentionPorts(
+            core.commands.propose, core.store, folder.usage(), tidy=partial(drop_forgotten, folder.vectors)
+        )
         loop = EmbeddedRetention(self.settings, ports, now, self._watch.metrics, places)
         return HostedThread("mnemolog-retention", loop)
 
@@ -250,7 +259,7 @@ class Parts:
         app = build_app(
             self._backend,
             self.services,
-            commands=self.core,
+            commands=self.core.commands,
             token_key=token_key,
             signatory=self._signatory,
             receipts=receipts,

@@ -62,7 +62,7 @@ def _print_access(settings: Settings, folder: Folder, parts: Parts, url: str, *,
     queries, tenant = StoreQueries(parts.core.store), choose_tenant(folder, DEFAULT)
     needs_token = first or asyncio.run(lacks_credentials(settings, queries, folder, tenant))
     if needs_token:
-        print_first_token(parts.core, url, tenant)
+        print_first_token(parts.core.commands, url, tenant)
     # Others may read a log, so it gets a link only together with the first token.
     if settings.console == "on" and not settings.no_auth and (needs_token or sys.stdout.isatty()):
         print_link(folder.path, url, queries, tenant)

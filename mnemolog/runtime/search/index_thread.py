@@ -75,6 +75,10 @@ def load_for(folder: Folder, settings: Settings) -> Embedder:
 
 def make_lazy_index(folder: Folder, settings: Settings) -> LazyIndex:
     """Return the model and the index of a folder. They are not loaded yet."""
+    if folder.opened_frozen:  # the vector engine writes to its files even to read them
+        from mnemolog.projections.vectors.memory import MemoryVectors
+
+        return LazyIndex(partial(load_for, folder, settings), lambda embedder: MemoryVectors(embedder.dimension))
     return LazyIndex(partial(load_for, folder, settings), partial(open_folder_index, folder))
 
 

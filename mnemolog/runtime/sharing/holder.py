@@ -82,6 +82,8 @@ class Dispatcher:
     async def __aenter__(self) -> Self:
         self._loop = asyncio.get_running_loop()
         self._endless.add(asyncio.create_task(self._keep_up()))
+        if self._folder.opened_frozen:  # every program reads it by itself
+            return self
         try:
             listener = Listener(self._folder.path, self._greeting, self.submit)
             # Somebody may be in the middle of deleting a removed folder, or have made a new one at its path.
@@ -158,7 +160,7 @@ class Dispatcher:
         try:
             with self._folder.translate_damage():
                 if call.operation == APPEND:
-                    outcomes = await self._parts.core.decide_records(parse_commands(call.arguments))
+                    outcomes = await self._parts.core.commands.decide_records(parse_commands(call.arguments))
                     return Reply(HTTPStatus.OK, dump_outcomes(outcomes))
                 ctx = self._find_program(call).make_context(call)
                 result = await self._parts.services.call(ctx, call.operation, json.loads(call.arguments))
@@ -239,7 +241,8 @@ class HolderThread(threading.Thread):
         """Open the folder, answer calls, and close it."""
         try:
             signatory = Signatory(self._settings)
-            if self._settings.model:  # a command may only read, and says so itself if it cannot sign
+            # A command may only read, and says so itself if it cannot sign.
+            if self._settings.model and not self.folder.opened_frozen:
                 check_clock(self.folder)
                 self.folder.token_key()  # marks the folder as used, so that the loss of its database is noticed
             parts = Parts(self._settings, self.folder, signatory)

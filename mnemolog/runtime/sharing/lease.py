@@ -364,7 +364,7 @@ class _SharedFolder:
         folder = Folder(settings.data)
         lock = SequencingLock(folder)
         try:
-            if not lock.acquire():
+            if not (folder.open_frozen() or lock.acquire()):
                 return
             _process.has_held = True
             from mnemolog.runtime.sharing.holder import HolderThread  # large, so only the winner loads it

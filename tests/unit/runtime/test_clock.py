@@ -77,6 +77,6 @@ async def told(data: Path, command: Command, key: str = "") -> Outcome:
         try:
             identifier = key or str(uuid.uuid4())
             slot = slot_of_command("acme", identifier, command) or 0
-            return await core.submit(Envelope(identifier, "acme", "token/t", slot, bytes(32), command))
+            return await core.commands.submit(Envelope(identifier, "acme", "token/t", slot, bytes(32), command))
         finally:
             core.stop()

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.unit
 
 def test_old_commands_go_some_at_a_time_until_the_newest(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each round takes what there is time for, and users' writes come in between."""
-    monkeypatch.setattr("mnemolog.runtime.embedded.log_loop._AT_A_TIME", 0.0)
+    monkeypatch.setattr("mnemolog.runtime.embedded.housekeeping._EXPIRY_STEP_SECONDS", 0.0)
     with monkeypatch.context() as back:
         back.setattr("mnemolog.runtime.data_folder.now", lambda: now() - 2 * DAY)
         for n in range(5):

@@ -53,9 +53,9 @@ def test_a_user_comes_before_proposals_that_wait(core: LogLoop) -> None:
     proposals = [expiry(make_id(NOON, n, bytes(32), n)) for n in range(200)]
 
     async def story() -> None:
-        waiting = asyncio.ensure_future(core.propose(proposals))
+        waiting = asyncio.ensure_future(core.commands.propose(proposals))
         await asyncio.sleep(0)
-        user = asyncio.ensure_future(core.submit(said(wishes.add_memory("text"))))
+        user = asyncio.ensure_future(core.commands.submit(said(wishes.add_memory("text"))))
         await asyncio.sleep(0)
         await asyncio.to_thread(core.start)
         assert place(await user) == 0
@@ -77,8 +77,10 @@ def test_proposals_have_their_share_while_users_write_all_the_time(
     monkeypatch.setattr(inbox, "_BATCH", 20)
 
     async def story() -> None:
-        waiting = asyncio.ensure_future(core.propose([expiry(make_id(NOON, n, bytes(32), n)) for n in range(10)]))
-        users = [asyncio.ensure_future(core.submit(said(wishes.add_memory("text"), n))) for n in range(100)]
+        waiting = asyncio.ensure_future(
+            core.commands.propose([expiry(make_id(NOON, n, bytes(32), n)) for n in range(10)])
+        )
+        users = [asyncio.ensure_future(core.commands.submit(said(wishes.add_memory("text"), n))) for n in range(100)]
         await asyncio.sleep(0)
         await asyncio.to_thread(core.start)
         # 20 users and 3 proposals a round.
@@ -95,18 +97,18 @@ def test_what_is_proposed_is_done_when_it_is_answered(core: LogLoop) -> None:
     """The views no longer show it; proposed again, there is nothing to do."""
 
     async def story() -> None:
-        added = await core.submit(said(wishes.add_memory("text")))
+        added = await core.commands.submit(said(wishes.add_memory("text")))
         assert isinstance(added.result, Accepted)
         memory = added.result.facts[0].subject
         due = expiry(memory)._replace(command=ExpireRecord(target=RecordTarget(kind="memory", id=memory,
             cutoff=added.result.facts[0].time + 1, policy=0)))  # fmt: skip
-        (outcome,) = await core.propose([due])
+        (outcome,) = await core.commands.propose([due])
         assert isinstance(outcome.result, Accepted)
-        (again,) = await core.propose([due])
+        (again,) = await core.commands.propose([due])
         assert isinstance(again.result, Rejected)
         await asyncio.to_thread(core.stop)
         with pytest.raises(Unavailable, match="stopping"):
-            await core.propose([due])
+            await core.commands.propose([due])
 
     core.start()
     try:

@@ -42,7 +42,7 @@ def test_an_empty_folder_gets_one_token_and_never_another(data: Path, capsys: py
     assert needs_first_token(settings, folder)
     core = LogLoop(folder, Rules())
     core.start()
-    print_first_token(core, URL)
+    print_first_token(core.commands, URL)
     core.stop()
     printed = re.search(rf"export MNEMOLOG_URL={URL} MNEMOLOG_TOKEN=(\S+)\n", capsys.readouterr().out)
     assert printed
@@ -67,13 +67,13 @@ def test_a_folder_that_a_program_has_filled_gets_one_for_what_is_there(
     queries = StoreQueries(core.store)
     assert not asyncio.run(lacks_credentials(Settings(data=data, no_auth=True), queries, folder))
     assert asyncio.run(lacks_credentials(settings, queries, folder))
-    print_first_token(core, URL, LOCAL)
+    print_first_token(core.commands, URL, LOCAL)
     assert "for the tenant local" in capsys.readouterr().out
     [token] = asyncio.run(queries.all_tokens())
     assert token["tenant"] == LOCAL
     assert not asyncio.run(lacks_credentials(settings, queries, folder))
     revoked = RevokeToken(target=TokenTarget(token=token["id"]))
-    require_accepted(asyncio.run(core.submit(envelope_of(LOCAL, revoked))))
+    require_accepted(asyncio.run(core.commands.submit(envelope_of(LOCAL, revoked))))
     assert not asyncio.run(queries.all_tokens())
     assert not asyncio.run(lacks_credentials(settings, queries, folder))
     core.stop()
@@ -86,7 +86,7 @@ def test_a_person_gets_a_line_that_works_as_it_is_printed(
     core = LogLoop(Folder(data), Rules())
     core.start()
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
-    print_first_token(core, URL)
+    print_first_token(core.commands, URL)
     core.stop()
     [line] = [line for line in capsys.readouterr().out.splitlines() if " -c " in line]
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")

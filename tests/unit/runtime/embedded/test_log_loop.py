@@ -17,7 +17,7 @@ from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.embedded import log_loop
+from mnemolog.runtime.embedded import housekeeping
 from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.process.clock import now
 from mnemolog.workers.log import sqlite
@@ -45,7 +45,7 @@ class Server:
         self.said += 1
         slot = slot_of_command("acme", f"c{self.said}", command) or 0
         envelope = Envelope(f"c{self.said}", "acme", "client/x", slot, self.said.to_bytes(32, "big"), command)
-        outcome = asyncio.run(self.core.submit(envelope))
+        outcome = asyncio.run(self.core.commands.submit(envelope))
         assert isinstance(outcome.result, Accepted)
         return outcome.result.facts[0].subject
 
@@ -61,7 +61,7 @@ class Server:
 @pytest.fixture
 def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     """Return a server that keeps house all the time."""
-    monkeypatch.setattr(log_loop, "_HOUSEKEEPING", 0.0)
+    monkeypatch.setattr(housekeeping, "_TIDY_SECONDS", 0.0)
     started = Server(tmp_path)
     yield started
     started.core.stop()
@@ -80,8 +80,8 @@ def test_guarantee_7_a_large_file_waits_for_the_night(server: Server, monkeypatc
     until(lambda: not server.copies())
     monkeypatch.setattr(sqlite, "_UNNOTICED", 0.0)  # any file is a large one
     server.submit(wishes.delete_memory(server.submit(wishes.add_memory("a secret"))))
-    kept = server.core._kept_house
-    until(lambda: server.core._kept_house > kept + 0.2)
+    kept = server.core._housekeeping._tidied_at
+    until(lambda: server.core._housekeeping._tidied_at > kept + 0.2)
     assert server.copies()
     server.night += DAY
     until(lambda: not server.copies())

@@ -21,18 +21,18 @@ pytestmark = pytest.mark.unit
 
 def test_a_quiet_server_rests_until_a_command_wakes_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By itself it would look an hour later here."""
-    monkeypatch.setattr(log_loop, "_QUIET", 3_600.0)
+    monkeypatch.setattr(log_loop, "_RESTING_WAIT_SECONDS", 3_600.0)
     folder, rounds = Folder(tmp_path), 0
     with SequencingLock(folder):
         core = LogLoop(folder, Rules())
-        once = core._round
+        once = core._run_round
 
         async def counted(arrived: object) -> None:
             nonlocal rounds
             rounds += 1
             await once(arrived)  # type: ignore[arg-type]
 
-        monkeypatch.setattr(core, "_round", counted)
+        monkeypatch.setattr(core, "_run_round", counted)
         waits: list[float] = []
         take = core._inbox.take
         monkeypatch.setattr(core._inbox, "take", lambda seconds: (waits.append(seconds), take(seconds))[1])
@@ -40,7 +40,7 @@ def test_a_quiet_server_rests_until_a_command_wakes_it(tmp_path: Path, monkeypat
         try:
             until(lambda: waits and waits[-1] == 3_600.0)
             assert rounds < 10
-            asyncio.run(core.decide_records([_make_command()]))
+            asyncio.run(core.commands.decide_records([_make_command()]))
             until(lambda: waits[-1] == 3_600.0)
         finally:
             core.stop()

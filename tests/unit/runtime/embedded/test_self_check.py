@@ -151,7 +151,7 @@ def test_nothing_differs_while_others_write(tmp_path: Path) -> None:
         number = next(said)
         slot = slot_of_command("acme", f"c{number}", command) or 0
         secret = number.to_bytes(32, "big")
-        outcome = await core.submit(Envelope(f"c{number}", "acme", "client/x", slot, secret, command))
+        outcome = await core.commands.submit(Envelope(f"c{number}", "acme", "client/x", slot, secret, command))
         assert isinstance(outcome.result, Accepted)
         return outcome.result.facts[0].subject
 

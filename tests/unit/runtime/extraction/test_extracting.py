@@ -59,7 +59,7 @@ class Story:
         store, nothing = self.core.store, NoIndex()
         search = ScopedSearch(store, nothing, nothing, nothing, wait=1)
         learner = build_learner(
-            replace(settings, learn_tokens=tokens), propose or self.core.propose, store, 1, search, None
+            replace(settings, learn_tokens=tokens), propose or self.core.commands.propose, store, 1, search, None
         )
         return SessionLearning(learner, StoreDue(store))
 
@@ -69,7 +69,7 @@ class Story:
         name = make_id(NOON, 0, bytes(32), self._said)
         slot = slot_of_command("acme", name, command) or 0
         envelope = Envelope(name, "acme", "client/x", slot, self._said.to_bytes(32, "big"), command)
-        outcome = await self.core.submit(envelope)
+        outcome = await self.core.commands.submit(envelope)
         assert isinstance(outcome.result, Accepted), outcome
         return outcome.result.facts[0].subject
 
@@ -206,7 +206,7 @@ def test_a_try_that_was_cut_short_is_replaced_by_the_next(story: Story, after: i
             left -= 1
             if left < 0:
                 raise Unavailable("killed")  # noqa: EM101 -- nobody reads it
-            return await story.core.propose(envelopes)
+            return await story.core.commands.propose(envelopes)
 
         assert await story.new_worker(dies).learn_due([0]) == 0
         assert len(await story.texts()) == after
@@ -270,7 +270,7 @@ def test_no_event_is_hidden_that_the_model_has_not_seen(story, when, what):
         async def propose(envelopes):
             if late:
                 await story.say(late.pop())
-            return await story.core.propose(envelopes)
+            return await story.core.commands.propose(envelopes)
 
         loop, worker = asyncio.get_running_loop(), story.new_worker(propose)
         story.model.reset()

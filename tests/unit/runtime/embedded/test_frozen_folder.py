@@ -1,0 +1,66 @@
+"""A closed folder that cannot be written can be read and backed up, and is written again once there is room."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.cli.main import main
+
+pytestmark = pytest.mark.unit
+
+_ON_A_FULL_DISK = """
+import resource, sys
+from mnemolog import Memory
+from mnemolog.cli.main import main
+from mnemolog.client import Unavailable
+
+unlimited = resource.getrlimit(resource.RLIMIT_FSIZE)
+resource.setrlimit(resource.RLIMIT_FSIZE, (0, unlimited[1]))  # no file of this process can grow
+for command in ("list", "people list", "people export ann", "audit verify", "projections status"):
+    assert main([*command.split(), "--data", sys.argv[1]]) == 0, command
+with Memory(sys.argv[1]) as memory:
+    assert [hit.text for hit in memory.search("tea", user="ann")] == ["Ann likes tea."]
+    assert "green tea" in memory.context("tea", user="ann").text
+    try:
+        memory.add("refused", user="ann")
+    except Unavailable as error:
+        assert "make room" in str(error), error
+    resource.setrlimit(resource.RLIMIT_FSIZE, unlimited)
+    memory.add("There is room again.", user="ann")
+"""
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a closed folder with a memory, and a message that was never searched."""
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(tmp_path / "memory") as memory:
+        memory.add("Ann likes tea.", user="ann")
+        memory.conversation("monday", user="ann").add("user", "I drink green tea.")
+    return tmp_path / "memory"
+
+
+def test_it_is_read_on_a_full_disk_and_written_when_there_is_room(folder: Path) -> None:
+    """The program that has it open need not be restarted."""
+    done = subprocess.run([sys.executable, "-c", _ON_A_FULL_DISK, folder], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert "Traceback" not in done.stderr
+    with Memory(folder) as memory:
+        assert [entry.text for entry in memory.list()] == ["Ann likes tea.", "There is room again."]
+
+
+def test_it_is_backed_up_without_a_change(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only the folder's own disk has no room here."""
+    before = {path: path.stat().st_mtime_ns for path in (folder, *folder.rglob("*"))}
+    with monkeypatch.context() as disk:
+        disk.setattr("mnemolog.runtime.data_folder.has_room", lambda path, _: path != folder)
+        assert main(["backup", str(folder.with_name("backup")), "--data", str(folder)]) == 0
+    assert {path: path.stat().st_mtime_ns for path in (folder, *folder.rglob("*"))} == before
+    assert main(["restore", str(folder.with_name("backup")), "--force", "--data", str(folder.with_name("new"))]) == 0
+    with Memory(folder.with_name("new")) as memory:
+        assert [entry.text for entry in memory.list()] == ["Ann likes tea."]
