@@ -8,7 +8,6 @@ import pytest
 
 from mnemolog.cli.main import main
 from mnemolog.client import AsyncMemory, Conflict, Memory, NotFound
-from tests.examples import read_programs, run_program
 from tests.sdk.wire import Http, bearer
 from tests.waiting import until
 
@@ -40,7 +39,10 @@ def test_a_message_takes_along_what_the_model_has_seen_with_it(memory, language_
     assert (texts(memory.list()), learned.sources, learned.conversation) == (["I like tea."], [tea.id], "chat")
     assert memory.origin(learned.id).sources == [tea]
     talk.delete_message(small_talk.id)
-    assert memory.list() == memory.list(retired=True) == talk.learn().added == []
+    assert memory.list() == memory.list(retired=True) == []
+    assert talk.estimate_learning().messages == 1
+    assert texts(talk.learn(instructions="Note drinks.").added) == ["I like tea."]
+    assert "Note drinks." in language_model.asked[-1][1]["messages"][0]["content"]
 
 
 @pytest.mark.parametrize(
@@ -142,7 +144,8 @@ def test_the_asynchronous_client_and_the_shell(learning_server, memory, token, c
             await talk.add_many(
                 [{"role": "user", "text": f"I like {it}. " + "So " * 1_500} for it in ("tea", "\x1brum")]
             )
-            assert len((await talk.learn()).added) == 2
+            assert (await talk.estimate_learning()).messages == 2
+            assert len((await talk.learn(instructions="Note drinks.")).added) == 2
             return await (await client.undo(conversation="chat", user="ann")).apply()
 
     command = ["undo", "--of", asyncio.run(learn_and_undo()).id, "--to", learning_server.url, "--token", token]
@@ -165,13 +168,3 @@ def test_the_worker_learns_from_idle_conversations_but_not_from_imports(runtime,
         assert memory.history(memory.list()[0].id)[0].actor == "operator/learning"
         assert texts(memory.conversation("Berlin").learn().added) == ["I like rum."]
         server.operate("audit", "verify")
-
-
-def test_the_program_of_the_manual(memory):
-    earlier = memory.conversation("earlier", user="ann")
-    earlier.add("user", "I live in Berlin.")
-    earlier.learn()
-    (program,) = read_programs("learning.md")
-    run_program(program, memory=memory)
-    assert texts(memory.list(user="ann")) == ["I live in Berlin."]
-    assert texts(memory.list(user="ann", retired=True)) == ["I live in Lisbon now."]

@@ -4,14 +4,17 @@ import contextlib
 import json
 import random
 import uuid
+from textwrap import indent
 
 import pytest
 
 from mnemolog import Memory
 from mnemolog.cli.main import main
 from mnemolog.client import MnemologError, Unavailable
+from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import EnvelopeFactory
 from tests import models
+from tests.examples import fill_in, read_programs, run_program
 from tests.waiting import until
 
 pytestmark = pytest.mark.unit
@@ -254,6 +257,26 @@ def test_the_shell_estimates_first_and_goes_through_all_chats(tmp_path, model, m
     assert printed.err.index("To read") < printed.err.index("3 of 3")
     assert (main(command), capsys.readouterr().out) == (0, "There are no unread messages.\n")
     assert main([*command, "--conversation", "Paris"]) != 0
+
+
+def test_the_programs_of_the_manual(tmp_path, model, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    first, second = read_programs("learning.md")
+    run_program(fill_in(first, {"http://127.0.0.1:11434/v1": model.url}) + indent(second, "    "))
+    assert capsys.readouterr().out.splitlines() == [
+        "['Noted: I live in Berlin.'] []",
+        "['Noted: I live in Lisbon now.'] ['Noted: I live in Berlin.']",
+    ]
+
+
+def test_a_paraphrase_is_cited_by_its_meaning_but_not_the_assistants_advice(tmp_path, model):
+    answer_with(model, ["The user is a vegetarian.", "The user should try warm tea.", "The user owns a yacht."])
+    with Memory(tmp_path, model=Settings().model, extract_url=model.url, extract_model="small") as memory:
+        talk = memory.conversation("monday", user="ann")
+        talk.add("user", "I don't eat meat. What helps against a sore throat?")
+        talk.add("assistant", "You should try warm tea.")
+        assert [entry.text for entry in talk.learn().added] == ["The user is a vegetarian."]
 
 
 SUBJECTS = ("I live in", "I work at", "My cat is")

@@ -48,7 +48,10 @@ export const KINDS = {
     "retention-set",
   ],
 };
-export const describeAction = (entry) => VERBS[entry.what] ?? entry.what.replaceAll("-", " ");
+export function describeAction(entry) {
+  if (entry.changes?.some(({ field, after }) => field === "unread" && after)) return "to be learned again";
+  return VERBS[entry.what] ?? entry.what.replaceAll("-", " ");
+}
 
 /** Return the text of an entry; for a change, the differences. */
 export function renderFactText(entry) {
