@@ -34,7 +34,7 @@ nav:
       - Examples: examples.md
   - Guides:
       - Recall: recall.md
-      - Learning and undo: learning.md
+      - Learning: learning.md
       - Corrections: corrections.md
       - Importing: importing.md
       - Data folders: folders.md

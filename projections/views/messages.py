@@ -70,7 +70,7 @@ def _record_reading(key: str, read: MessageRead) -> list[Op]:
     """A message of the learning worker moves between two indexes, so that it waits again when it becomes unread."""
     fields: dict[str, object] = {"piece": read.piece}
     if read.seen_by or read.partly:  # each later reading of the message has `seen_by`, too
-        fields |= {"seen_by": read.seen_by or [read.piece], "partly": read.partly, "unread": read.unread}
+        fields |= {"seen_by": read.seen_by, "partly": read.partly, "unread": read.unread}
     move = Move(key, keys.LEARNED, keys.UNLEARNED) if read.unread else Move(key, keys.UNLEARNED, keys.LEARNED)
     return [Put(key, fields), move]
 
