@@ -114,7 +114,7 @@ def _plan_move(facts: Sequence[Fact], move: Move) -> Command | None:
         return RestoreMemory(target=target) if lapsed or now.standing in {"removed", "undone"} else None
     if now.standing == move.to:
         return None
-    if move.undo is None and not retired:
+    if move.undo is None and not retired and not now.text.expires:  # only a current memory can be retired so
         return RetireMemory(target=target)
     return _make_undo(facts[0], move.undo, plan_steps(facts, now._replace(standing=move.to)))
 

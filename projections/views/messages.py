@@ -45,8 +45,8 @@ def view(fact: Fact) -> Sequence[Op]:
             ]
             if added.title is not None:
                 ops.append(Rank(key, "title", keys.titles(tenant, added.agent, added.invoker, added.group), fact.time))
-            if added.name not in {None, added.invoker} and added.role in SPOKEN_ROLES:
-                spoken = keys.spoken_in(tenant, added.name or "", added.agent, added.invoker, added.group)
+            if added.name and added.name != added.invoker and added.role in SPOKEN_ROLES:
+                spoken = keys.spoken_in(tenant, added.name, added.agent, added.invoker, added.group)
                 ops.append(Rank(key, "speaker", spoken, fact.time))
             # A row is in one index of a family, so each given id needs a family of its own.
             for nth, given in enumerate(dict.fromkeys(one.id for one in added.given or ())):

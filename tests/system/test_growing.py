@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from pathlib import Path
 
 import pytest
 
 from mnemolog.cli.main import main
+from mnemolog.domain.aggregates.person import HoldOf, HoldPerson, PersonIn
+from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.brokers import Kafka
@@ -16,7 +19,7 @@ from tests.servers_redis import shared_redis
 from tests.system.gateways import Workers
 from tests.system.sequencers import Sequencers
 from tests.system.test_audit_kafka import lived, projected, use
-from tests.wishes import add_memory, delete_memory
+from tests.wishes import add_memory, delete_memory, retire_memory
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
@@ -104,16 +107,26 @@ def test_guarantee_7_an_older_export_forgets_again_on_kafka(
             await asyncio.to_thread(ran, capsys, "audit", "export", "before")
             for identifier in ids[:3]:
                 await sequencers.tell(delete_memory(identifier))
+            await sequencers.tell(retire_memory(ids[3]))
+            await sequencers.tell(HoldPerson(target=PersonIn(user="i4", slot=slot_in(ids[4])), parts=(HoldOf(),)))
 
     ids: list[str] = []
     asyncio.run(story())
-    assert ran(capsys, "erasures", "list", "list").startswith("3 erasures")
+    assert ran(capsys, "erasures", "list", "list").startswith("5 erasures")
     use(monkeypatch, second)
     ran(capsys, "audit", "import", "before")
     with Workers(second, shared_redis()):
-        assert ran(capsys, "erasures", "apply", "list").startswith("3 things")
-        assert ran(capsys, "erasures", "apply", "list").startswith("0 things")
+        assert re.findall(r"\d+", ran(capsys, "erasures", "apply", "list")) == ["3", "1", "1"], "erased, held, retired"
+        assert re.findall(r"\d+", ran(capsys, "erasures", "apply", "list")) == ["0"]
         assert "nothing differs" in ran(capsys, "audit", "verify")
     ran(capsys, "audit", "export", "after")
     text = (tmp_path / "after" / "facts.jsonl").read_text()
     assert [f"secret {number}" in text for number in range(6)] == [False] * 3 + [True] * 3
+    facts = [json.loads(line) for line in text.splitlines()]
+    assert [fact["headers"]["ce_subject"] for fact in facts if "retired" in fact["headers"]["ce_type"]] == [ids[3]]
+    holds = [json.loads(fact["value"])["body"] for fact in facts if "person-held" in fact["headers"]["ce_type"]]
+    assert {hold["user"] for hold in holds} == {"i4"}
+    ran(capsys, "erasures", "list", "list")  # the restored log goes on with the same list
+    use(monkeypatch, kafka.topics(1))
+    assert main(["erasures", "list", "list"]) == 1
+    assert "another log" in capsys.readouterr().err

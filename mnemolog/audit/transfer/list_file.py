@@ -50,7 +50,7 @@ class Line:
         )
 
 
-class Protection(BaseModel):
+class _Protection(BaseModel):
     """A line about something that still exists."""
 
     model_config = ConfigDict(frozen=True)
@@ -61,7 +61,7 @@ class Protection(BaseModel):
         return canonical_json.dumps(self.model_dump(mode="json"))
 
 
-class RevisedLine(Protection):
+class RevisedLine(_Protection):
     """A memory or message that was retired, restored, undone or withdrawn. `link` is that of its first fact."""
 
     how: Literal["revised"] = "revised"
@@ -70,7 +70,7 @@ class RevisedLine(Protection):
     revision: Revision
 
 
-class PersonLine(Protection):
+class PersonLine(_Protection):
     """A person who is held, or whose erasure is unfinished; `stream` is that of the note.
 
     It has no name. `witnesses` are the links of facts that name the person, each with the name's place among the names
@@ -81,12 +81,15 @@ class PersonLine(Protection):
     witnesses: dict[str, int]
 
 
-class PolicyLine(Protection):
+class PolicyLine(_Protection):
     """A tenant's retention policy, as it was last set at a time (µs)."""
 
     how: Literal["policy"] = "policy"
     at: int
     days: RetentionChange
+
+
+Protection = RevisedLine | PersonLine | PolicyLine
 
 
 @dataclass(slots=True)
