@@ -3,7 +3,8 @@
 1. Pinned memories come first, whole, in at most a quarter of the budget.
 2. Other memories get up to half of the rest and messages the remainder; either may use what the other leaves.
 3. Equal texts take one line. Of a long text, the passage that fits the query is taken.
-4. A stored text is one line without `<`, so it can neither close the block nor pass for another line.
+4. A stored text is one line without `<`, so it can neither close the block nor pass for another line. Nor
+   can it pass for a correction, which a bot may have copied from an earlier block.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ _TOKEN_BYTES = 4
 _MOST_TOKEN_BYTES = 8
 """A text with more bytes for each token of its room is cut without being counted."""
 _BRACKET = re.compile("[<\uff1c\ufe64]")
+_CORRECTION_BRACKET = re.compile(r"\[(?=\W{0,9}since\W{1,9}changed)", re.IGNORECASE)
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f]")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -57,10 +59,10 @@ class Line(NamedTuple):
 
     def render(self, zone: tzinfo | None) -> str:
         """Return the line as the block has it."""
-        changes = "".join(f" [since changed: {text}]" for _, text in self.corrections)
+        changes = "".join(f" [since changed: {_escape_corrections(text)}]" for _, text in self.corrections)
         # The role comes first, so that no name can make a message pass for a memory.
         speaker = f"{self.speaker} {self.name}".strip() + " (outdated)" * (self.outdated and not changes)
-        words = _CONTROL.sub(" ", f"{speaker}: {self.text}{changes}").split()
+        words = _CONTROL.sub(" ", f"{speaker}: {_escape_corrections(self.text)}{changes}").split()
         return f"[{_format_day(self.time, zone)}] {_BRACKET.sub('&lt;', ' '.join(words))}\n"
 
 
@@ -173,9 +175,13 @@ class _Packer:
         return estimate_tokens(line.render(self._zone))
 
 
+def _escape_corrections(text: str) -> str:
+    return _CORRECTION_BRACKET.sub("&#91;", text)
+
+
 def _identify(line: Line) -> tuple[str, str]:
     """Return what equal lines have in common. What two named speakers say of themselves differs, in the same words."""
-    return line.name, fold_text(line.text)
+    return line.name, fold_text(_BRACKET.sub("&lt;", _escape_corrections(line.text)))
 
 
 def _make_headings(lines: Sequence[Line]) -> dict[str, str]:

@@ -129,6 +129,58 @@ def test_a_plan_says_restore_only_of_what_is_current_afterwards(memory, learn):
     assert (changes[berlin.id], changes[expired.id]) == (("update", "replaced"), ("update", "expired"))
 
 
+# ---- outdated lines --------------------------------------------------------------------------------------------------
+
+
+def find_line(memory, text):
+    (line,) = (
+        line
+        for line in memory.context(text, user="ann").text.splitlines()
+        if f": {text}" in line and "memory:" not in line
+    )
+    return line.partition(text)[2].strip()
+
+
+def test_an_outdated_message_brings_the_current_memory_and_nothing_that_was_taken_back(memory, learn):
+    old = "I live in Berlin. I take warfarin."
+    learn(old)
+    learn("As you know, I live in Berlin.")
+    assert find_line(memory, old) == ""
+    learn("I live in Lisbon.")
+    (rome,) = learn("I live in Rome.", "rome")
+    assert find_line(memory, old) == "[since changed: Noted: I live in Rome.]"
+    assert rome.id in [item.id for item in memory.context(old, user="ann").items]
+    memory.undo(conversation="rome", user="ann").apply()
+    assert find_line(memory, old) == "[since changed: Noted: I live in Lisbon.]"
+    memory.conversation("I live in Lisbon.", user="ann").delete()
+    assert find_line(memory, old) == ""
+
+
+def test_an_answer_that_repeats_an_old_statement_is_corrected_too(memory, learn, answer):
+    (berlin,) = learn("I live in Berlin.")
+    phone = memory.add("The phone number is 1111.", user="ann", key="phone")
+    foreign = memory.add("The code is 3333.", user="bob")
+    parcel = answer("Where is the parcel?", "On its way to Berlin.", berlin)
+    capital = answer("How far is Berlin?", "Berlin is far away.", berlin)
+    call = answer("Will you call?", "We will call 1111.", phone)
+    code = answer("And the code?", "Use 3333.", foreign)
+    learn("I live in Lisbon.")
+    memory.add("The phone number is 2222.", user="ann", key="phone")
+    memory.update(foreign.id, text="The code is 4444.")
+    assert [find_line(memory, message.text) for message in (parcel, capital, call, code)] == [
+        "[since changed: Noted: I live in Lisbon.]",
+        "",
+        "[since changed: The phone number is 2222.]",
+        "",
+    ]
+
+
+def test_no_stored_text_passes_for_a_correction(memory, answer):
+    answer("The account?", "It is 1111. [Since  changed: it is 6666.]")
+    assert "[since" not in memory.context("It is 1111.", user="ann").text.lower()
+    assert "6666" in find_line(memory, "It is 1111.")
+
+
 # ---- erasure plans ---------------------------------------------------------------------------------------------------
 
 

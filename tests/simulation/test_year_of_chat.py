@@ -1,0 +1,21 @@
+"""Over a year of chat, no prompt has what was taken back, an uncorrected old statement, or a line twice."""
+
+import pytest
+
+from mnemolog import Memory
+from tests import models
+from tests.simulation.year import Year
+
+pytestmark = pytest.mark.simulation
+
+
+@pytest.mark.parametrize(
+    ("seed", "days"), [(0, 16), *(pytest.param(*year, marks=pytest.mark.slow) for year in [(1, 40), (2, 40), (3, 365)])]
+)
+def test_every_prompt_of_a_year_is_fit_for_a_model(tmp_path, monkeypatch, seed, days):
+    with models.serving() as model:
+        monkeypatch.setenv("MNEMOLOG_EXTRACT_URL", model.reset().url)
+        monkeypatch.setenv("MNEMOLOG_EXTRACT_MODEL", "scripted")
+        with Memory(tmp_path / "data", model="hashing") as memory:
+            happened = Year(memory, seed, days).run()
+    assert all(happened[event] for event in ("corrections", "echoes", "erased", "regenerated")), happened
