@@ -98,6 +98,8 @@ class Salvage:
                     self.database.execute("INSERT OR IGNORE INTO view_rows VALUES (?, ?)", (key, fields))
                 else:
                     self.altered_rows += 1
+            case _:
+                pass
 
     def _take_entry(self, values: tuple[Any, ...]) -> None:
         match values:
@@ -115,6 +117,8 @@ class Salvage:
                 self.database.execute("INSERT OR IGNORE INTO usage VALUES (?, NULL)", (key,))
             case (str() as tenant, str() as actor, int() as time):
                 self.last_uses.append((tenant, actor, time))
+            case _:
+                pass
 
     def _note_record(self, offset: int, key: str, state: str) -> None:
         if match := _FACT_KEY.fullmatch(key):

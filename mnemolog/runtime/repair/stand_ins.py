@@ -34,8 +34,17 @@ _OPENING = (
     person.PersonErasing,
     OwnerErased,
 )
+_CREATIONS: dict[str, type[Payload]] = {
+    "session": session.SessionCreated,
+    "space": space.SpaceCreated,
+    "owner": OwnerErased,
+}
 _DELETIONS = {"memory": memory.MemoryDeleted, "session": session.SessionDeleted, "space": space.SpaceDeleted}
-_REVOCATIONS = {"token": access.TokenRevoked, "client": access.ClientRevoked, "key": access.KeyRevoked}
+_REVOCATIONS: dict[str, type[Payload]] = {
+    "token": access.TokenRevoked,
+    "client": access.ClientRevoked,
+    "key": access.KeyRevoked,
+}
 
 
 class Opening(NamedTuple):
@@ -103,8 +112,7 @@ def _make_opening(stream: str, subject: str, row: Row) -> Payload | None:
         case "person":
             return _make(person.PersonHeld if row["what"] == "hold" else person.PersonErasing, row)
         case kind:
-            creation = {"session": session.SessionCreated, "space": space.SpaceCreated, "owner": OwnerErased}.get(kind)
-            return _make(creation, row) if creation else None
+            return _make(_CREATIONS[kind], row) if kind in _CREATIONS else None
 
 
 def make_changes(stream: str, facts: Iterable[Fact], rows: Rows) -> Iterator[Draft]:
@@ -143,9 +151,9 @@ def _compare_rows(kind: str, present: Row, wanted: Row) -> Iterator[Payload]:
         case "event" if wanted.get("deleted"):
             yield from [] if present.get("deleted") else [session.EventDeleted()]
         case "event" if changed := select_changed(session.EventUpdated):
-            yield session.EventUpdated(
-                **changed, **({"tokens": _count_event_tokens(wanted)} if "body" in changed else {})
-            )
+            if "body" in changed:
+                changed["tokens"] = _count_event_tokens(wanted)
+            yield session.EventUpdated(**changed)
         case "session" if changed := select_changed(session.SessionUpdated):
             yield session.SessionUpdated(**{**changed, "version": wanted["version"]})
         case "space" if changed := select_changed(space.SpaceUpdated):
