@@ -27,7 +27,7 @@ class FileLock:
     def __init__(self, path: Path, *, create: bool = True) -> None:
         """Without `create`, the file must exist, and is not written to."""
         self.path = path
-        self._flags = os.O_RDWR | os.O_CREAT if create else os.O_RDONLY
+        self._create = create
         self._descriptor: int | None = None
 
     def acquire(self, timeout: float = 0) -> bool:
@@ -35,7 +35,7 @@ class FileLock:
         if self._descriptor is not None:
             return False
         deadline = time.monotonic() + timeout
-        self._descriptor = os.open(self.path, self._flags, 0o600)
+        self._descriptor = self._open()
         _open_locks.add(self)
         locked = False
         try:
@@ -55,7 +55,7 @@ class FileLock:
 
     def is_locked(self) -> bool:
         """Return whether anybody has the lock, also on a read-only disk. Raises OSError."""
-        probe = FileLock(self.path, create=os.access(self.path, os.W_OK))  # NFS locks only what is open for writing
+        probe = FileLock(self.path, create=False)
         try:
             return not probe.acquire()
         except (FileNotFoundError, NotADirectoryError):
@@ -84,6 +84,14 @@ class FileLock:
 
     def __exit__(self, *_: object) -> None:
         self.release()
+
+    def _open(self) -> int:
+        if self._create:
+            return os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
+        try:
+            return os.open(self.path, os.O_RDWR)  # NFS locks only what is open for writing
+        except OSError:
+            return os.open(self.path, os.O_RDONLY)
 
     def _close(self) -> None:
         descriptor, self._descriptor = self._descriptor, None
