@@ -59,6 +59,7 @@ ROUTES = {
     "conversations_page": Row(403, 200, query="user=ann"),
     "conversations_delete": Row(403, 404, query="user=ann"),
     "conversations_learn": Row(403, 400, ANN, own=400),  # There is no language model.
+    "conversations_estimate_learning": Row(403, 400, ANN, own=400),
     "conversations_search": Row(403, 200, ANN | {"query": "treasure"}),
     "conversations_context": Row(403, 200, ANN | {"query": "treasure"}),
     "conversations_given": Row(404, 404, id="{message}"),
