@@ -112,6 +112,8 @@ class Parts:
             recorder=counted,
         )
         self.services = build_services(self._backend)
+        self.interrupted = False
+        """Set by Ctrl-C in a command: closing leaves unfinished erasures to the next opening."""
         self._stack = ExitStack()
         self._people = PeopleUpkeep(core.commands.propose, core.store)
 
@@ -201,7 +203,7 @@ class Parts:
 
     def finish_erasures(self, *, indexing: bool = True) -> None:
         """Block until no file has a trace of what was erased, or say on stderr why not. Any thread may call it."""
-        if self.failed or self.core.trouble:
+        if self.failed or self.core.trouble or self.interrupted:
             return
         with report_failure(self._folder):
             self.purge_erased(indexing=indexing)

@@ -231,6 +231,7 @@ class HolderThread(threading.Thread):
         self._settings, self._lock, self._reserved_for = settings, lock, reserved_for
         self._loop = create_event_loop()
         self._stopping = asyncio.Event()
+        self.interrupted = False
 
     def stop(self) -> None:
         """Tell the thread to close the folder, from any thread."""
@@ -263,6 +264,7 @@ class HolderThread(threading.Thread):
         ) as dispatcher:
             self.dispatcher.set_result(dispatcher)
             await self._stopping.wait()
+        parts.interrupted = self.interrupted
 
 
 @contextmanager

@@ -267,9 +267,11 @@ class _SharedFolder:
         return holder is not None and holder.is_alive()
 
     def interrupt(self, lease: FolderLease) -> None:
-        """End the calls to another process if this lease is the only one. They are not repeated."""
+        """If this lease is the only one, end its calls for good, and have the folder closed without more work."""
         if self.leases == {lease}:
             self.leases.clear()
+            if self._holder is not None:
+                self._holder.interrupted = True
             guest, self._guest = self._guest, self.make_guest()
             guest.abort()
             guest.disconnect()

@@ -9,6 +9,8 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.runtime.connection import connect
+from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.embedded.scrubbing import is_dirty
 from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.erasure import Erasures
@@ -117,6 +119,23 @@ def test_progress_and_errors_reach_the_command_and_its_end_stops_its_erasure(dat
         with pytest.raises(asyncio.CancelledError):
             asyncio.run(work())
         until(lambda: cancelled)
+
+
+def test_an_interrupted_command_leaves_the_rest_of_its_erasure_to_the_next(run, data):
+    with Memory(data) as memory:
+        memory.add("Ann has gout.", user="ann")
+
+    async def work():
+        async with connect(Settings(data=data)) as connection:
+            await connection.call("local", "people.erase", {"user": "ann"})
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        asyncio.run(work())
+    assert is_dirty(Folder(data))
+    assert run("people", "list") == (0, "", "")
+    assert not is_dirty(Folder(data))
+    assert b"gout" not in read_folder(data)
 
 
 def test_a_command_alone_deletes_nothing_by_its_age(run, data, monkeypatch):
