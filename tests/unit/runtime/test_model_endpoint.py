@@ -144,7 +144,7 @@ def test_in_the_end_each_text_is_indexed_and_learned_or_named_and_few_are_paid_t
             for n in range(4):
                 talk = memory.conversation(f"chat {n}", user=f"talker {n}")
                 spoken = talk.add_many([{"role": "user", "text": f"I own {thing}{n}."} for thing in ("cat", "van")])
-                flagged = talk.add("user", "I say forbidden things.") if n == 9 else None
+                flagged = talk.add("user", "I say forbidden things.") if n == 2 else None
 
                 def learn(talk=talk):
                     with suppress(Unavailable):
