@@ -66,7 +66,7 @@ groups:
           runbook: docs/operations.md#mnemologerrors
 
       - alert: MnemologSlowWrites
-        expr: histogram_quantile(0.99, sum by (le) (rate(mnemolog_http_request_seconds_bucket{method=~"POST|PUT|PATCH|DELETE",route!~".*(search|context|learn).*|unmatched"}[5m]))) > 1
+        expr: histogram_quantile(0.99, sum by (le) (rate(mnemolog_http_request_seconds_bucket{method=~"POST|PUT|PATCH|DELETE",route!~".*(search|context|learn).*|.*/turns|unmatched"}[5m]))) > 1
         for: 10m
         labels: {severity: warning}
         annotations:

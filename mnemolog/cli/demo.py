@@ -103,12 +103,12 @@ def _show_recall(server: DemoServer | ServerProcess) -> None:
         allergy = memory.add("Ann's daughter is allergic to peanuts.", user="ann")
         memory.conversation("monday", user="ann").add("user", "My daughter is called Mia, and she loves lemon cake.")
         talk, question = memory.conversation("friday", user="ann"), "What should I bake for my daughter?"
-        talk.add("user", question)
-        context = talk.context(question, budget=200)
+        turn = talk.begin_turn(question, budget=200)
+        context = turn.context
         _note(f"in a new conversation Ann asks {question!r}; one call gives {context.tokens} tokens for the prompt:")
         for line in context.text.splitlines():
             _note(f"  {line}")
-        talk.add("assistant", "A lemon cake for Mia, without peanuts.", given=context)
+        turn.finish("A lemon cake for Mia, without peanuts.")
         for answer in memory.answers(allergy.id):
             _note(f"the log records that the answer {answer.text!r} was given the allergy")
 

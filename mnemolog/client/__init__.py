@@ -57,13 +57,16 @@ from mnemolog.client.models import (
 from mnemolog.client.recall import Context, ContextItem, MessageHit, MessageHits
 from mnemolog.client.retention import RetentionPolicy, RetentionPreview
 from mnemolog.client.synchronous import Conversation, Memory
+from mnemolog.client.turns import AsyncTurn, BegunTurn, Turn
 from mnemolog.domain.values.errors import FolderInUse, MnemologError, Unavailable
 
 __all__ = [
     "AsyncConversation",
     "AsyncErasurePlan",
     "AsyncMemory",
+    "AsyncTurn",
     "AsyncUndoPlan",
+    "BegunTurn",
     "Conflict",
     "Context",
     "ContextItem",
@@ -96,6 +99,7 @@ __all__ = [
     "RetentionPreview",
     "SpokenIn",
     "TooLarge",
+    "Turn",
     "Unavailable",
     "UndoAnswer",
     "UndoChange",

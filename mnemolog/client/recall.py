@@ -11,6 +11,7 @@ from mnemolog.client import models
 from mnemolog.client.errors import Invalid
 from mnemolog.client.models import Entry, Given, Json, Message, Page
 from mnemolog.client.requests import PAGE, ClientRequest, Name, format_name, make_request
+from mnemolog.domain.speech import MEDIA_PLACEHOLDERS
 
 _QUERY_END = 5_000
 """Characters that the server reads at each end of a query."""
@@ -80,10 +81,13 @@ def search_messages(query: str, *, now: datetime | str | None = None, **argument
 
 def get_context(query: str, **arguments: Any) -> ClientRequest[Context]:
     """Return the context for a turn."""
-    arguments["now"] = _format_now(arguments.get("now"))
-    arguments["include"] = _list_names("include", arguments.get("include"))
-    arguments["also"] = _list_names("also", arguments.get("also"))
-    return make_request("recall.context", _parse_context, query=_shorten(query), **arguments)
+    return make_request("recall.context", parse_context, query=_shorten(query), **prepare_context_options(arguments))
+
+
+def prepare_context_options(options: Mapping[str, Any]) -> Json:
+    """Return the options of a context as they are sent."""
+    lists = {name: _list_names(name, options.get(name)) for name in ("include", "also")}
+    return {**options, **lists, "now": _format_now(options.get("now"))}
 
 
 def list_answers(identifier: Name, after: str | None) -> ClientRequest[Page[Message]]:
@@ -95,23 +99,42 @@ def prepare_messages(messages: Sequence[Any], title: str | None) -> list[Mapping
     """Return messages as they are sent: with `given` as ids and versions, and the title on the first."""
     return [
         _prepare_message(message, None if nth else title) if isinstance(message, Mapping) else message
-        for nth, message in enumerate(messages)
+        for nth, message in enumerate(map(dump_object, messages))
     ]
+
+
+def prepare_content(content: Any) -> Any:
+    """Return a text or parts as they are sent. Pictures and sound are not stored, so their data stays here."""
+    if not isinstance(content, list | tuple):
+        return content
+    parts = map(dump_object, content)
+    return [{"type": part["type"]} if isinstance(part, Mapping) and _is_media(part) else part for part in parts]
+
+
+def dump_object(value: Any) -> Any:
+    """Return the fields of an object of a model's SDK, and anything else as it is."""
+    return value.model_dump(mode="json", exclude_none=True) if hasattr(value, "model_dump") else value
+
+
+def _is_media(part: Mapping[str, Any]) -> bool:
+    return isinstance(part.get("type"), str) and part["type"] in MEDIA_PLACEHOLDERS
 
 
 def _prepare_message(message: Mapping[str, Any], title: str | None) -> Json:
     fields = {name: value for name, value in message.items() if value is not None}
     if title is not None:
         fields.setdefault("title", title)
+    fields |= {name: prepare_content(fields[name]) for name in ("text", "content") if name in fields}
     if "given" in fields:
-        fields["given"] = _list_sources(fields["given"])
+        fields["given"] = list_sources(fields["given"])
     return fields
 
 
-def _list_sources(given: object) -> list[Json]:
+def list_sources(given: object) -> list[Json]:
+    """Return the ids and versions of what an answer was given. Raises Invalid."""
     match given:
         case Context():
-            return _list_sources(given.items)
+            return list_sources(given.items)
         case Entry() | Given():
             return [{"id": given.id, "version": given.version}]
         case Message():
@@ -119,7 +142,7 @@ def _list_sources(given: object) -> list[Json]:
         case {"id": identifier, "version": version}:
             return [{"id": identifier, "version": version}]
         case Iterable() if not isinstance(given, str | bytes | Mapping):
-            return [source for one in given for source in _list_sources(one)]
+            return [source for one in given for source in list_sources(one)]
         case _:
             message = "given: pass the context or search results themselves, or mappings of `id` and `version`"
             raise Invalid(message)
@@ -150,7 +173,8 @@ def _parse_hits(body: Json) -> MessageHits:
     return MessageHits(hits, body["missing"])
 
 
-def _parse_context(body: Json) -> Context:
+def parse_context(body: Json) -> Context:
+    """Return the context in a result."""
     items = [_parse_item(item) for item in body["items"]]
     return Context(body["text"], items, body["tokens"], body["missing"], body.get("pinned_omitted", 0))
 

@@ -254,10 +254,11 @@ def add(
 ) -> ClientRequest[Entry]:
     """Add a memory."""
     request = make_request("memories.add", models.entry, text=text, metadata=metadata, **about)
-    return _set_key(request, idempotency_key)
+    return set_key(request, idempotency_key)
 
 
-def _set_key(request: ClientRequest[T], idempotency_key: str | None) -> ClientRequest[T]:
+def set_key(request: ClientRequest[T], idempotency_key: str | None) -> ClientRequest[T]:
+    """Return the request with a caller's idempotency key, if there is one."""
     if idempotency_key is None:
         return request
     return replace(request, key=quote(format_name("idempotency_key", idempotency_key)))  # it becomes a header
@@ -344,7 +345,7 @@ def people(after: str | None, prefix: str | None = None) -> ClientRequest[Page[P
 
 def forget(user: Name, idempotency_key: str | None = None) -> ClientRequest[Forgotten]:
     """Erase a user."""
-    return _set_key(make_request("people.erase", models.forgotten, user=user), idempotency_key)
+    return set_key(make_request("people.erase", models.forgotten, user=user), idempotency_key)
 
 
 # ---- conversations ---------------------------------------------------------------------------------------------------
@@ -355,11 +356,14 @@ def conversations(after: str | None, **whose: Name | None) -> ClientRequest[Page
     return make_request("conversations.page", models.page(models.conversation), **whose, limit=PAGE, after=after)
 
 
-def say(name: Name, whose: Whose, messages: Sequence[Mapping[str, Any]]) -> ClientRequest[Page[Message]]:
-    """Add messages to a conversation."""
-    return make_request(
+def say(
+    name: Name, whose: Whose, messages: Sequence[Mapping[str, Any]], idempotency_key: str | None = None, part: int = 0
+) -> ClientRequest[Page[Message]]:
+    """Add messages to a conversation. `part` counts the requests of a call that needs several."""
+    request = make_request(
         "conversations.append", models.page(models.message), name=name, **whose, messages=[*map(dict, messages)]
     )
+    return set_key(request, f"{idempotency_key}\n{part}" if part and idempotency_key else idempotency_key)
 
 
 def get_only(added: Sequence[Message]) -> Message:

@@ -12,7 +12,7 @@ from itertools import count
 from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
-from mnemolog.client import corrections, learning, recall, requests
+from mnemolog.client import corrections, learning, recall, requests, turns
 from mnemolog.client.corrections import Applier, ErasurePlan, UndoPlan
 from mnemolog.client.errors import TooLarge
 from mnemolog.client.learning import Learned, LearningEstimate, Origin
@@ -404,24 +404,69 @@ class Conversation:
         self._whose = {"user": user, "agent": agent}
         self.name = name if isinstance(name, str) else requests.format_name("name", name)
 
-    def add(
+    def begin_turn(  # noqa: PLR0913 -- what can be asked for, by name
+        self,
+        question: turns.Content,
+        *,
+        budget: int = 1_000,
+        recent: int = 10,
+        name: str | None = None,
+        metadata: Mapping[str, Any] | None = None,
+        idempotency_key: str | None = None,
+        prefer_user: bool = True,
+        threshold: float | None = None,
+        where: Mapping[str, Any] | None = None,
+        since: str | date | None = None,
+        until: str | date | None = None,
+        include: Iterable[recall.Included] | None = None,
+        also: Iterable[Name] | None = None,
+        now: datetime | str | None = None,
+    ) -> turns.Turn:
+        """Store the person's question, and return the turn: send its `messages` to a model, then `finish` it.
+
+        The messages are the context, up to `recent` earlier messages of this conversation, and the question. `name` is
+        the speaker. For a day, a turn with the same `idempotency_key` stores neither question nor answer again. The
+        other options are those of `context`.
+        """
+        filters = {"threshold": threshold, "where": where, "since": since, "until": until, "include": include}
+        options = {"budget": budget, "recent": recent, "prefer_user": prefer_user, "also": also, "now": now}
+        about = {"name": self.name, "speaker": name, "title": self._title, "metadata": metadata, **self._whose}
+        turn = self._send(turns.begin(question, idempotency_key, **about, **options, **filters))
+        return turns.Turn(turn, self.finish_turn)
+
+    def finish_turn(
+        self,
+        turn: turns.BegunTurn,
+        answer: turns.Answer,
+        *,
+        name: str | None = None,
+        metadata: Mapping[str, Any] | None = None,
+    ) -> Message:
+        """Do what `turn.finish` does, also for a turn that was pickled. Raises NotFound."""
+        about = {"name": self.name, "speaker": name, "metadata": metadata, **self._whose}
+        return self._send(turns.finish(turn, answer, **about))
+
+    def add(  # noqa: PLR0913 -- what a message may have, by name
         self,
         role: str,
-        text: str,
+        text: turns.Content | None,
         *,
         name: str | None = None,
         title: str | None = None,
         given: Sources | None = None,
         metadata: Mapping[str, Any] | None = None,
         created: str | date | None = None,
+        idempotency_key: str | None = None,
     ) -> Message:
         """Add a message by "user", "assistant", "system" or "tool", and return it.
 
         `name` is its speaker, `title` the conversation's from now on. `given` records the context or the search
-        results that an answer was written with.
+        results that an answer was written with. `text` may be a list of content parts, and a reply may be empty. For a
+        day, a call with the same `idempotency_key` adds nothing.
         """
         about = {"name": name, "title": title, "given": given, "metadata": metadata, "created": created}
-        return requests.get_only(self.add_many([{"role": role, "text": text, **about}]))
+        messages = [{"role": role, "text": text, **about}]
+        return requests.get_only(self.add_many(messages, idempotency_key=idempotency_key))
 
     def context(  # noqa: PLR0913 -- what can be asked for, by name
         self,
@@ -446,14 +491,16 @@ class Conversation:
         options = {"budget": budget, "skip_last": skip_last, "prefer_user": prefer_user, "also": also, "now": now}
         return self._send(recall.get_context(query, conversation=self.name, **options, **filters, **self._whose))
 
-    def add_many(self, messages: Sequence[Mapping[str, Any]]) -> list[Message]:
-        """Add messages in this order. Each has `role` and `text`, and what else `add` takes.
+    def add_many(
+        self, messages: Sequence[Mapping[str, Any] | turns.ModelMessage], *, idempotency_key: str | None = None
+    ) -> list[Message]:
+        """Add messages in this order. Each has `role` and `text` or `content`, and what else `add` takes.
 
         Up to 200 messages and 4 MB are added together: if one is refused, all are.
         """
         added: list[Message] = []
-        for batch in requests.split_messages(recall.prepare_messages(messages, self._title)):
-            page = self._send(requests.say(self.name, self._whose, batch))
+        for part, batch in enumerate(requests.split_messages(recall.prepare_messages(messages, self._title))):
+            page = self._send(requests.say(self.name, self._whose, batch, idempotency_key, part))
             added += page
         return added
 

@@ -7,6 +7,15 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+NO_WORDS = "\u2060"
+"""What is stored for a reply without a text. A fact's content is never empty, and this character is invisible."""
+MEDIA_PLACEHOLDERS = {
+    **dict.fromkeys(("image", "image_url", "input_image"), "[image]"),
+    **dict.fromkeys(("audio", "input_audio"), "[audio]"),
+    **dict.fromkeys(("file", "input_file", "document"), "[file]"),
+    **dict.fromkeys(("video", "video_url"), "[video]"),
+}
+"""What is stored for a part of a message, by its type in model APIs."""
 _SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
 # A block that was cut off ends at the next empty line: a context has none.
 _RECALLED = re.compile(
@@ -34,7 +43,7 @@ def strip_machinery(text: str, *, by_assistant: bool = False) -> str:
     if "<" in speech:
         speech = _RECALLED.sub("", speech)
         speech = _strip_thoughts(speech) if by_assistant else speech
-    if _PLACEHOLDER.fullmatch(speech.strip()):
+    if speech == NO_WORDS or _PLACEHOLDER.fullmatch(speech.strip()):
         return ""
     return text if speech == text else speech.strip()
 

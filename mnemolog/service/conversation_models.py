@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Literal, Self, cast, get_args
 
-from pydantic import BeforeValidator, Field
+from pydantic import BeforeValidator, Field, model_validator
 
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
 from mnemolog.domain.ports.queries import ConversationSpan, MessageRow
+from mnemolog.domain.speech import NO_WORDS
 from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.domain.values.schema import Json, StoredInstant
 from mnemolog.domain.values.times import to_text
+from mnemolog.service.model_messages import convert_message
 from mnemolog.service.models import (
     DEFAULT_AGENT,
     Agent,
@@ -47,6 +49,7 @@ class NewMessage(RequestModel):
     """A message. `created` is when it was said, if that was earlier.
 
     `name` is its speaker, `title` the conversation's from now on, `given` what its writer was given to answer with.
+    A message may also have the form of model APIs: `content` in place of `text`, a list of parts, or an empty reply.
     """
 
     role: Annotated[Role, BeforeValidator(_check_role)]
@@ -56,6 +59,11 @@ class NewMessage(RequestModel):
     name: Identifier | None = None
     title: Identifier | None = None
     given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] | None = None
+
+    @model_validator(mode="before")
+    @classmethod
+    def _convert(cls, message: Any) -> Any:
+        return convert_message(message)
 
 
 class NewMessages(ConversationName):
@@ -110,7 +118,7 @@ class Message(ResultModel, title="Utterance"):
         return cls(
             id=row["id"],
             role=cast("Role", row["role"].lower()),
-            text=row["content"],
+            text="" if row["content"] == NO_WORDS else row["content"],
             metadata=parse_metadata(row["metadata"]),
             created=_format_time(row),
             number=row["number"],

@@ -19,13 +19,12 @@ Kind = Literal["memory", "message"]
 Status = Literal["unchanged", "changed", "retired", "withdrawn", "erased"]
 
 
-class RecallRequest(RequestModel):
-    """A query of any length. With `prefer_user`, the person's messages count more than the assistant's.
+class RecallOptions(RequestModel):
+    """With `prefer_user`, the person's messages count more than the assistant's.
 
     Only what was said from `since` to `until` is found, both included. A day means all of it, in the zone of `now`.
     """
 
-    query: Text
     user: User = None
     agent: Agent = DEFAULT_AGENT
     prefer_user: bool = True
@@ -34,23 +33,18 @@ class RecallRequest(RequestModel):
     now: Now = None
 
 
-class MessageSearchRequest(RecallRequest):
+class MessageSearchRequest(RecallOptions):
     """Which messages to search: those said from `since` to `until`, both included, in the zone of `now` or UTC."""
 
+    query: Text
     conversation: Identifier | None = None
     limit: Annotated[int, Field(ge=1, le=100)] = 10
 
 
-class ContextRequest(RecallRequest):
-    """What to recall for a turn, in `budget` tokens. The `skip_last` messages of `conversation` are left out.
-
-    `threshold` is the least similarity, in place of the model's own limits; 0 lifts them. `also` names further agents
-    of the same person. Pinned memories are subject only to `where` and `include`.
-    """
+class ContextOptions(RecallOptions):
+    """The options that a context and a turn share."""
 
     budget: Annotated[int, Field(ge=0, le=1_000_000)] = 1_000
-    conversation: Identifier | None = None
-    skip_last: Annotated[int, Field(ge=0, le=MAX_LIMIT)] = 10
     threshold: Annotated[float, Field(ge=0, le=1)] | None = None
     where: Where = None
     include: Annotated[list[Literal["memories", "messages"]], Field(min_length=1, max_length=2)] = [
@@ -58,6 +52,18 @@ class ContextRequest(RecallRequest):
         "messages",
     ]
     also: Annotated[list[Identifier], Field(max_length=_MOST_AGENTS)] = []
+
+
+class ContextRequest(ContextOptions):
+    """What to recall for a query, in `budget` tokens. The `skip_last` messages of `conversation` are left out.
+
+    `threshold` is the least similarity, in place of the model's own limits; 0 lifts them. `also` names further agents
+    of the same person. Pinned memories are subject only to `where` and `include`.
+    """
+
+    query: Text
+    conversation: Identifier | None = None
+    skip_last: Annotated[int, Field(ge=0, le=MAX_LIMIT)] = 10
 
 
 class AnswerQuery(RequestModel):

@@ -32,6 +32,7 @@ from mnemolog.service.recall import Recall
 from mnemolog.service.retention import Retention
 from mnemolog.service.sessions import Sessions
 from mnemolog.service.spaces import Spaces
+from mnemolog.service.turns import Turns
 from mnemolog.service.undo import Undos
 from mnemolog.service.use_case import Signature, read_signature
 
@@ -44,6 +45,7 @@ class Services:
     learning: Learning
     undo: Undos
     recall: Recall
+    turns: Turns
     answers: Answers
     people: People
     erasures: Erasures
@@ -64,6 +66,7 @@ class Services:
         self.learning = Learning(ports, learner)
         self.undo = Undos(ports)
         self.recall = Recall(ports)
+        self.turns = Turns(ports)
         self.answers = Answers(ports)
         self.people = People(ports)
         self.erasures = Erasures(ports)

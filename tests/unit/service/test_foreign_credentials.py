@@ -56,6 +56,8 @@ ROUTES = {
     "memories_apply_erasure": Row(200, 200, {"ids": ["{memory}", "{message}"], "user": "{caller}"}),
     "conversations_list": Row(403, 200, query="user=ann"),
     "conversations_add": Row(403, 201, ANN | {"messages": [{"role": "user", "text": "Hello"}]}),
+    "conversations_begin_turn": Row(403, 201, ANN | {"question": "Where is the treasure?"}),
+    "conversations_finish_turn": Row(404, 404, ANN | {"answer": "Here.", "given": []}, id="{message}"),
     "conversations_page": Row(403, 200, query="user=ann"),
     "conversations_delete": Row(403, 404, query="user=ann"),
     "conversations_learn": Row(403, 400, ANN, own=400),  # There is no language model.

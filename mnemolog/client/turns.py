@@ -1,0 +1,114 @@
+"""The requests and results of both clients for a turn of a chat."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, fields
+from typing import Any, Protocol, Self
+
+from mnemolog.client import models, recall
+from mnemolog.client.models import Json, Message
+from mnemolog.client.recall import Context
+from mnemolog.client.requests import ClientRequest, make_request, set_key
+
+
+class ModelMessage(Protocol):
+    """A message object of a model's SDK, such as OpenAI's."""
+
+    def model_dump(self) -> dict[str, Any]:
+        """Return its fields."""
+        ...
+
+
+Content = str | Sequence[Any]
+"""A text, or content parts as model APIs have them."""
+Answer = Content | Mapping[str, Any] | ModelMessage | None
+"""A text, content parts, a model's whole message, or nothing."""
+
+
+@dataclass(frozen=True)
+class BegunTurn:
+    """A stored `question` and its `context`. `messages` are for the model: context, recent messages, question."""
+
+    question: Message
+    context: Context
+    messages: list[Any]
+    idempotency_key: str | None = None
+
+
+class _Finisher(Protocol):
+    def __call__(
+        self, turn: BegunTurn, answer: Answer, *, name: str | None, metadata: Mapping[str, Any] | None
+    ) -> Any: ...
+
+
+class _BoundTurn(BegunTurn):
+    """Keeps its client outside the fields, so that a turn stays plain data."""
+
+    __slots__ = ("_finish",)
+    _finish: _Finisher
+
+    def __init__(self, turn: BegunTurn, finish: _Finisher) -> None:
+        super().__init__(*_list_values(turn))
+        object.__setattr__(self, "_finish", finish)
+
+    def __copy__(self) -> Self:
+        return self
+
+    def __deepcopy__(self, _memo: object) -> Self:
+        return self
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Leave out the client, with its connections and its token."""
+        return BegunTurn, _list_values(self)
+
+
+class Turn(_BoundTurn):
+    """A turn that waits for its answer. In another process, pass it to `Conversation.finish_turn`."""
+
+    __slots__ = ()
+
+    def finish(self, answer: Answer, *, name: str | None = None, metadata: Mapping[str, Any] | None = None) -> Message:
+        """Store the answer with what it was given, and return it. Raises NotFound if the question was erased."""
+        message: Message = self._finish(self, answer, name=name, metadata=metadata)
+        return message
+
+
+class AsyncTurn(_BoundTurn):
+    """Like `Turn`, with `await turn.finish(answer)`."""
+
+    __slots__ = ()
+
+    async def finish(
+        self, answer: Answer, *, name: str | None = None, metadata: Mapping[str, Any] | None = None
+    ) -> Message:
+        """Store the answer with what it was given, and return it. Raises NotFound if the question was erased."""
+        message: Message = await self._finish(self, answer, name=name, metadata=metadata)
+        return message
+
+
+def begin(question: Content, idempotency_key: str | None, **arguments: Any) -> ClientRequest[BegunTurn]:
+    """Begin a turn."""
+
+    def parse_turn(body: Json) -> BegunTurn:
+        context = recall.parse_context(body["context"])
+        # The model gets the question with its pictures, of which only placeholders are sent and stored.
+        messages = [*body["messages"][:-1], {"role": "user", "content": question}]
+        return BegunTurn(models.message(body["question"]), context, messages, idempotency_key)
+
+    arguments = recall.prepare_context_options(arguments)
+    request = make_request("turns.begin", parse_turn, question=recall.prepare_content(question), **arguments)
+    return set_key(request, idempotency_key)
+
+
+def finish(turn: BegunTurn, answer: Answer, **arguments: Any) -> ClientRequest[Message]:
+    """Finish a turn."""
+    reply = recall.dump_object(answer)
+    reply = recall.prepare_messages([reply], None)[0] if isinstance(reply, Mapping) else recall.prepare_content(reply)
+    given = recall.list_sources(turn.context)
+    request = make_request("turns.finish", models.message, id=turn.question.id, answer=reply, given=given, **arguments)
+    return set_key(request, turn.idempotency_key)
+
+
+def _list_values(turn: BegunTurn) -> tuple[Any, ...]:
+    return tuple(getattr(turn, field.name) for field in fields(BegunTurn))

@@ -1,0 +1,54 @@
+"""Requests and results of a turn of a chat."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+from pydantic import Field
+
+from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
+from mnemolog.domain.values.schema import Json
+from mnemolog.service.conversation_models import ConversationName, Message, Role
+from mnemolog.service.models import Identifier, ResultModel, Text
+from mnemolog.service.recall_models import ContextOptions, TurnContext
+
+_MOST_RECENT = 200
+
+
+class TurnStart(ContextOptions, ConversationName):
+    """A person's question: a text, or content parts. `recent` earlier messages of the conversation go before it.
+
+    `speaker`, `title` and `metadata` are stored with the question. The other options are those of a context.
+    """
+
+    question: Text | Annotated[list[Any], Field(min_length=1)]
+    recent: Annotated[int, Field(ge=0, le=_MOST_RECENT)] = 10
+    speaker: Identifier | None = None
+    title: Identifier | None = None
+    metadata: Json | None = None
+
+
+class TurnEnd(ConversationName):
+    """The answer to the question with this `id`: a text, content parts, or a model's whole message."""
+
+    id: str
+    answer: str | list[Any] | Json | None = None
+    given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] = Field(description="as the turn's start returned it")
+    speaker: Identifier | None = None
+    metadata: Json | None = None
+
+
+class PromptMessage(ResultModel):
+    """A message as model APIs take it."""
+
+    role: Role
+    content: str | list[Any]
+
+
+class BegunTurn(ResultModel):
+    """The stored `question`, the `messages` to send to a model, and the `given` to finish the turn with."""
+
+    question: Message
+    context: TurnContext
+    messages: list[PromptMessage]
+    given: list[Given]

@@ -1,0 +1,127 @@
+"""A turn of a chat in two calls, and messages in the form of model APIs."""
+
+import asyncio
+import copy
+import dataclasses
+import pickle
+
+import pytest
+from openai.types.chat import ChatCompletionMessage
+
+from mnemolog import AsyncMemory, Memory
+from mnemolog.client import Invalid, NotFound
+
+pytestmark = pytest.mark.sdk
+PICTURE = {"type": "image_url", "image_url": {"url": "data:image/png;base64," + "A" * 5_000_000}}
+
+
+@pytest.fixture
+def memory(server, tenant):
+    with Memory(server.url, token=server.operate("tokens", "create", "--tenant", tenant)["token"]) as client:
+        yield client
+
+
+def list_texts(talk):
+    return [message.text for message in talk.messages()]
+
+
+def test_a_turn_gives_the_model_context_recent_messages_and_question_and_records_what_it_was_given(memory):
+    (fact,) = memory.conversation("monday", user="ann").add_many([{"role": "user", "content": "My daughter is Mia."}])
+    talk = memory.conversation("friday", user="ann", title="Family")
+    first = talk.begin_turn("Hello")
+    assert first.messages == [{"role": "user", "content": "Hello"}]
+    first.finish("<think>A greeting.</think>Hi!")
+    talk.add("tool", "42")
+
+    turn = talk.begin_turn("Who is my daughter?")
+    assert "My daughter is Mia." in turn.context.text
+    assert [(message["role"], message["content"]) for message in turn.messages] == [
+        ("system", turn.context.text),
+        ("user", "Hello"),
+        ("assistant", "Hi!"),
+        ("user", "Who is my daughter?"),
+    ]
+    assert list_texts(talk)[-1] == "Who is my daughter?"
+    answer = turn.finish("Mia.")
+    assert memory.answers(fact.id) == [answer]
+    assert memory.conversations(user="ann")[0].title == "Family"
+    assert [message["content"] for message in talk.begin_turn("Bye", recent=1).messages[-2:]] == ["Mia.", "Bye"]
+
+
+def test_a_repeated_turn_gets_the_same_prompt_and_keeps_its_first_answer(memory):
+    talk = memory.conversation("chat", user="ann")
+    talk.begin_turn("Hello").finish("Hi!")
+    first = talk.begin_turn("Which tea?", recent=2, idempotency_key="request 7")
+    answer = first.finish("Green.")
+    talk.begin_turn("Thanks").finish("Welcome.")
+    again = talk.begin_turn("Which tea?", recent=2, include="memories", idempotency_key="request 7")
+    assert (again.question, again.messages) == (first.question, first.messages)
+    assert again.finish("Green.") == again.finish("Black.") == answer
+    assert list_texts(talk) == ["Hello", "Hi!", "Which tea?", "Green.", "Thanks", "Welcome."]
+
+
+def test_what_is_withdrawn_or_erased_meanwhile_does_not_come_back(memory):
+    talk = memory.conversation("chat", user="ann")
+    talk.begin_turn("My account is 6666.").finish("Noted: 6666.")
+    memory.undo(conversation="chat", user="ann").apply()
+    turn = talk.begin_turn("What is my account?")
+    assert "6666" not in str(turn.messages)
+    memory.forget(user="ann")
+    with pytest.raises(NotFound):
+        turn.finish("I do not know.")
+    assert memory.people() == []
+
+
+def test_a_refused_turn_stores_nothing_and_another_conversation_cannot_finish_one(memory):
+    talk = memory.conversation("chat", user="ann")
+    for question, options in (("", {}), ([7], {}), ("Hi", {"where": {"a": {"$oops": 1}}}), ("Hi", {"recent": -1})):
+        with pytest.raises(Invalid):
+            talk.begin_turn(question, **options)
+    turn = talk.begin_turn("Hello")
+    with pytest.raises(NotFound):
+        memory.conversation("other", user="ann").finish_turn(turn, "Hi!")
+    with pytest.raises(Invalid, match="assistant"):
+        turn.finish({"role": "user", "content": "Hi!"})
+    assert list_texts(talk) == ["Hello"]
+
+
+def test_a_turn_is_plain_data(memory):
+    talk = memory.conversation("chat", user="ann")
+    turn = talk.begin_turn("Hello")
+    assert dataclasses.asdict(turn)["messages"] == turn.messages
+    copy.deepcopy(turn).finish("Hi!")
+    talk.finish_turn(pickle.loads(pickle.dumps(turn)), "Hello!")  # noqa: S301 -- our own
+    assert list_texts(talk) == ["Hello", "Hi!", "Hello!"]
+
+
+def test_messages_may_have_the_form_of_model_apis(memory):
+    talk = memory.conversation("chat", user="ann")
+    question = [{"type": "text", "text": "What is this?"}, PICTURE]
+    call = {"id": "c1", "type": "function", "function": {"name": "look", "arguments": "{}"}}
+    turn = talk.begin_turn(question)
+    assert turn.messages[-1]["content"] == question
+    silent = turn.finish(ChatCompletionMessage(role="assistant", content=None, tool_calls=[call]))
+    assert (silent.text, silent.metadata) == ("", {"tool_calls": [call]})
+    more = [
+        {"role": "tool", "tool_call_id": "c1", "content": ""},
+        {"role": "developer", "content": "Be brief."},
+        {"role": "assistant", "content": [{"type": "thinking", "thinking": "Hm"}, {"type": "text", "text": "A cat."}]},
+    ]
+    assert talk.add_many(more, idempotency_key="k") == talk.add_many(more, idempotency_key="k")
+    assert talk.add("assistant", None, idempotency_key="l") == talk.add("assistant", "", idempotency_key="l")
+    assert list_texts(talk) == ["What is this?\n[image]", "", "", "Be brief.", "A cat.", ""]
+    prompt = talk.begin_turn("Thanks", include="memories").messages
+    assert [message["content"] for message in prompt] == ["What is this?\n[image]", "Be brief.", "A cat.", "Thanks"]
+    with pytest.raises(Invalid, match="not both"):
+        talk.add_many([{"role": "user", "text": "a", "content": "b"}])
+
+
+def test_a_folder_takes_turns_with_asyncio():
+    async def chat():
+        async with AsyncMemory(":memory:", model="hashing") as memory:
+            fact = await memory.add("Ann likes tea.", user="ann", pinned=True)
+            turn = await memory.conversation("chat", user="ann").begin_turn("Hello")
+            assert "Ann likes tea." in turn.messages[0]["content"]
+            assert [await turn.finish("Tea?")] == await memory.answers(fact.id)
+
+    asyncio.run(chat())
