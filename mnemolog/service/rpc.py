@@ -7,7 +7,7 @@ import traceback
 from typing import NamedTuple
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.errors import Edited, Unavailable
+from mnemolog.domain.values.errors import Damaged, Edited, Unavailable
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.rules import COMMAND_LIMIT
 from mnemolog.service.context import Context
@@ -53,6 +53,8 @@ def explain_error(error: Exception, operation: str, command_id: str | None = Non
         )
         return ServiceError(Failure.BROKEN, "something went wrong on the server; its log names the place")
     logger.warning("%s cannot be answered now: %s", operation, error)
+    if command_id is None and isinstance(error, Damaged):
+        return ServiceError(Failure.AWAY, str(error), retry_after=3_600)  # so that clients do not wait
     if command_id is None:
         return ServiceError(Failure.AWAY, _EDITED if isinstance(error, Edited) else _AWAY)
     detail = f"command {command_id} was accepted, but reads cannot show it now; do not repeat it, read again shortly"

@@ -22,7 +22,7 @@ from itertools import islice, takewhile
 from typing import TypeVar
 
 from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row
-from mnemolog.domain.values.errors import Edited, Unavailable
+from mnemolog.domain.values.errors import Damaged, Edited, Unavailable
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Op
 from mnemolog.projections.stores.matching import fits, trace
@@ -344,9 +344,10 @@ class SqliteStore:
             message = f"the row {error} was edited in the database; what to do is said in /health/ready"
             raise Edited(message) from error
         except (sqlite3.DatabaseError, json.JSONDecodeError) as error:
+            message = f"the views cannot be read ({error}); if that lasts, run `mnemolog repair` on the data folder"
             if isinstance(error, sqlite3.DatabaseError) and not isinstance(error, sqlite3.OperationalError):
                 self.damage = error
-            message = f"the views cannot be read ({error}); if that lasts, run `mnemolog repair` on the data folder"
+                raise Damaged(message) from error
             raise Unavailable(message) from error
 
     def _load_checkpoint(self) -> Checkpoint | None:

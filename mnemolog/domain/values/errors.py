@@ -8,6 +8,7 @@ MnemologError
     ├── FolderInUse      another process has the data folder, and cannot share it
     ├── WriteRefused     the write was refused, and nothing was stored
     ├── Unready          something is still being prepared
+    ├── Damaged          a read has met a damaged page of a data folder
     └── Edited           the data was edited directly in the database
 """
 
@@ -48,6 +49,10 @@ class WriteRefused(Unavailable):
 
 class Unready(Unavailable):
     """Something is still being prepared. The text may be shown to the caller."""
+
+
+class Damaged(Unavailable):
+    """A read has met a damaged page of a data folder. The text may be shown to the caller."""
 
 
 class Edited(Unavailable):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
@@ -15,7 +16,7 @@ from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
-from mnemolog.domain.values.errors import Corrupt, Unavailable
+from mnemolog.domain.values.errors import Corrupt, Damaged, Unavailable
 from mnemolog.runtime.data_folder import Folder, SequencingLock, require_folder
 from mnemolog.runtime.embedded.remains import find_remains
 from mnemolog.runtime.embedded.views import open_views, replace_views
@@ -51,6 +52,11 @@ class DataFolder:
         log = require_folder(self._settings).log()
         try:
             yield log
+        except sqlite3.DatabaseError as error:
+            if type(error) is not sqlite3.DatabaseError:  # its subclasses are for locks, full disks and wrong SQL
+                raise
+            message = f"the log in mnemolog.db is damaged ({error}); {REMEDY}"
+            raise Damaged(message) from error
         finally:
             await log.close()
 

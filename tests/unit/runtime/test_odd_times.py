@@ -71,6 +71,15 @@ def test_a_memory_that_has_lost_its_key_does_not_return_with_the_clock(
         assert [entry.text for entry in memory.list(user="ann")] == ["Room B"]
 
 
+def test_messages_after_a_write_in_the_future_are_all_found(tmp_path: Path) -> None:
+    """Dates never fall within a slot, so those of different conversations tie."""
+    add_with_clock_ahead(tmp_path, timedelta(days=3), "Ann likes tea.", user="ann")
+    with Memory(tmp_path) as memory:
+        for number in range(20):
+            memory.conversation(f"chat {number}", user="ann").add("user", f"My locker is number{number}x.")
+            assert memory.search_messages(f"number{number}x", user="ann")[0].text.endswith(f"number{number}x.")
+
+
 def test_a_time_that_does_not_exist_in_utc_is_refused(tmp_path: Path) -> None:
     """It may still bound a search, where it is not stored."""
     with Memory(tmp_path) as memory:

@@ -15,6 +15,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.cli.main import main
+from mnemolog.client import Unavailable
 from mnemolog.domain.values.errors import Corrupt
 
 pytestmark = pytest.mark.unit
@@ -126,6 +127,20 @@ def test_errors_name_the_repair_and_a_rebuild_keeps_the_views(capsys: pytest.Cap
         assert main([*command.split(), "--data", "closed"]) == 1
         assert "mnemolog repair" in capsys.readouterr().err
     assert execute("SELECT * FROM view_rows") == rows
+
+
+def test_a_read_that_meets_a_damaged_page_names_the_repair(caplog: pytest.LogCaptureFixture) -> None:
+    """One page is of the log and one of the views. Opening the folder needs neither."""
+    with Memory("closed") as memory:
+        early = memory.list()[0]
+        memory.add_many([{"text": f"Later {number}"} for number in range(200)], user="ann")
+    zero_pages(early.text.encode(), b'"salt"')
+    zero_pages(early.text.encode(), b'"text_version"')
+    with Memory("closed") as memory, pytest.raises(Unavailable, match="mnemolog repair"):
+        memory.search("note", user="ann", as_of=early.created)
+    with Memory("closed") as memory, pytest.raises(Unavailable, match="mnemolog repair"):
+        memory.list()
+    assert "Traceback" not in caplog.text
 
 
 def test_a_rebuild_does_not_replace_intact_views_from_an_altered_log(capsys: pytest.CaptureFixture[str]) -> None:
