@@ -38,7 +38,7 @@ from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.revisions import RESTORER
 from mnemolog.domain.values.errors import Malformed, MnemologError
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
-from mnemolog.domain.values.streams import own_id
+from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.domain.values.times import from_text
 
 _HIDES = select_types(OnRestore.HIDE)
@@ -279,11 +279,21 @@ async def find_returned(
     return found
 
 
+def _has_own_id(line: Line) -> bool:
+    """Tell whether an erased thing is also known by its id, since a repair gives the facts of some things new links.
+
+    An event is not: a restored session uses its number again.
+    """
+    unique = kind_of(line.stream) in {"memory", "group", "session", "space"} and not line.subject.startswith("event/")
+    return unique and line.how == "erased"
+
+
 class _Partition:
     """The search of one partition."""
 
     def __init__(self, erasures: Erasures) -> None:
         self._links = erasures.links
+        self._by_id = {(line.stream, line.subject): line for line in erasures.links.values() if _has_own_id(line)}
         self._has_identity = erasures.origins is not None
         self._until = from_text(erasures.created)
         self._found: dict[str, ErasureRecord] = {}
@@ -309,7 +319,9 @@ class _Partition:
         elif kind not in ERASED:
             if kind in _SOFT_DELETIONS:
                 self._hidden.add((record.headers["stream"], record.headers["ce_subject"]))
-            line = self._links.get(link_of(record))
+            line = self._links.get(link_of(record)) or self._by_id.get(
+                (record.headers["stream"], record.headers["ce_subject"])
+            )
             if line is not None:
                 self._found[record.key] = ErasureRecord(line.how, line.stream, line.subject)
 

@@ -6,7 +6,9 @@ import json
 import os
 import re
 import shutil
+import sqlite3
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -179,6 +181,25 @@ def test_guarantee_7_the_list_of_a_restored_log_still_serves_later_backups(run: 
     assert run("erasures", "list", "list", where=Path("restored")).code == 0
     assert run("restore", "tuesday.tar", "--erasures", "list", where=Path("again")).code == 0
     assert not find_files(Path("again"), b"asthma")
+
+
+def test_guarantee_7_the_list_of_a_repaired_folder_serves_an_earlier_backup(run: Run, data: Path) -> None:
+    """The repair makes the lost fact anew from the views, so it has another link than in the backup."""
+    with Memory(data) as memory:
+        memory.add("Bob likes tea.", user="bob")
+        entry = memory.add("Ann has asthma.", user="ann")
+        memory.add("Ann likes tea.", user="ann")
+    assert run("backup", "backup.tar").code == 0
+    with closing(sqlite3.connect(data / "mnemolog.db")) as database, database:
+        for table in ("facts", "commands"):
+            database.execute(f"DELETE FROM {table} WHERE instr(value, CAST('asthma' AS BLOB))")  # noqa: S608 -- ours
+    assert "recovered from the views" in run("repair", "repaired").out
+    with Memory("repaired") as memory:
+        memory.delete(entry.id)
+    assert run("erasures", "list", "list", where=Path("repaired")).code == 0
+    assert run("restore", "backup.tar", "--erasures", "list", where=Path("restored")).code == 0
+    assert not find_files(Path("restored"), b"asthma")
+    assert list_texts("restored") == ["Ann likes tea."]
 
 
 def test_a_log_keeps_its_identity_through_an_export(run: Run, data: Path) -> None:
