@@ -28,6 +28,14 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "memory"
 
 
+def open_with_people(folder: Path) -> Memory:
+    """Give Ann and Bob something to find: a program's read that finds nothing is recorded without name and query."""
+    memory = Memory(folder)
+    for user in ("ann", "bob"):
+        memory.add("Speaks English.", user=user, pinned=True)
+    return memory
+
+
 def read_searches(folder: Path) -> dict[str, tuple[int, list[str]]]:
     """Return by user the number of recorded searches and their texts, straight from the file."""
     searches: dict[str, tuple[int, list[str]]] = {}
@@ -44,9 +52,9 @@ def read_searches(folder: Path) -> dict[str, tuple[int, list[str]]]:
 @pytest.mark.parametrize("what", ["message", "conversation", "memory"])
 def test_guarantee_7_queries_go_with_what_they_may_repeat(folder: Path, what: str, *, reopen: bool) -> None:
     """The counts stay, and so do others' queries and later ones."""
-    memory = Memory(folder)
+    memory = open_with_people(folder)
     memory.context(QUESTION, user="ann")
-    memory.search("tea", user="bob")
+    memory.search("tea", user="bob", threshold=0)
     if what == "memory":
         stored = memory.add(QUESTION, user="ann").id
     else:
@@ -58,7 +66,7 @@ def test_guarantee_7_queries_go_with_what_they_may_repeat(folder: Path, what: st
     with memory:
         talk = memory.conversation("monday", user="ann")
         {"memory": memory.delete, "message": talk.delete_message, "conversation": lambda _: talk.delete()}[what](stored)
-        memory.search("later", user="ann")
+        memory.search("later", user="ann", threshold=0)
     assert not find_files(folder, b"lupus")
     assert read_searches(folder) == {"ann": (2, ["later"]), "bob": (1, ["tea"])}
 
@@ -66,14 +74,14 @@ def test_guarantee_7_queries_go_with_what_they_may_repeat(folder: Path, what: st
 def test_a_held_person_keeps_the_queries_when_somebody_in_the_same_slot_deletes(folder: Path) -> None:
     slot = slot_of("local", "assistant", "ann")
     neighbour = next(user for user in map(str, count()) if slot_of("local", "assistant", user) == slot)
-    with Memory(folder) as memory:
+    with open_with_people(folder) as memory:
         memory.add("Signed the contract.", user=neighbour)
-        memory.search("contract", user=neighbour)
-        memory.search("tea", user="ann")
+        memory.search("contract", user=neighbour, threshold=0)
+        memory.search("tea", user="ann", threshold=0)
         entry = memory.add("Likes tea.", user="ann")
     assert main(["people", "hold", neighbour, "--data", str(folder)]) == 0
     with Memory(folder) as memory:
-        memory.search("signed", user=neighbour)
+        memory.search("signed", user=neighbour, threshold=0)
         memory.delete(entry.id)
     assert read_searches(folder) == {"ann": (1, []), neighbour: (2, ["contract", "signed"])}
 
@@ -81,7 +89,7 @@ def test_a_held_person_keeps_the_queries_when_somebody_in_the_same_slot_deletes(
 def test_a_receipt_admits_queries_that_are_left_and_an_upgrade_erases_them(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with Memory(folder) as memory:
+    with open_with_people(folder) as memory:
         memory.context(QUESTION, user="ann")
         entry = memory.add(QUESTION, user="ann")
     with closing(sqlite3.connect(folder / "mnemolog.db")) as database:
