@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable
-from mnemolog.files import FileLock, fsync_path
 from mnemolog.runtime.settings.settings import OF_FOLDER, Settings
 
 KEPT_FILE = "settings.json"
@@ -78,6 +77,8 @@ def keep_settings(folder: Path, named: Mapping[str, Any]) -> None:
     named = {name: value for name, value in named.items() if name in OF_FOLDER}
     if not named or not _find_changes(read_kept(folder), named):
         return
+    from mnemolog.files import FileLock  # every command reads the settings, also without the extras for a folder
+
     lock = FileLock(folder / _LOCK_FILE)
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -106,6 +107,8 @@ def _find_changes(kept: Mapping[str, KeptValue], named: Mapping[str, Any]) -> di
 
 
 def _write(folder: Path, kept: Mapping[str, KeptValue]) -> None:
+    from mnemolog.files import fsync_path
+
     fresh = folder / f"{KEPT_FILE}.new"
     fresh.touch(mode=0o600)
     fresh.write_text(json.dumps({name: asdict(entry) for name, entry in kept.items()}, indent=2) + "\n", "ascii")

@@ -95,6 +95,14 @@ def test_a_command_keeps_what_its_file_names_and_a_preview_does_not(folder, tmp_
     assert show_config(folder, capsys)["grace_days"] == 90
 
 
+def test_the_kept_settings_are_shown_without_any_extra(folder):
+    Memory(folder, settings={"grace_days": 365}).close()
+    missing = "import sys; sys.modules.update(dict.fromkeys(['filelock', 'numpy', 'rich', 'msgpack']))"
+    program = f"{missing}; from mnemolog.cli.main import main; main(sys.argv[1:])"
+    command = [sys.executable, "-c", program, "config", "show", "--json", "--data", folder]
+    assert json.loads(subprocess.run(command, capture_output=True, check=True).stdout)["grace_days"] == 365
+
+
 @pytest.mark.parametrize("text", ["", "[]", '{"grace_days": {"value": -1, "by": "", "since": ""}}'])
 def test_damaged_settings_are_not_replaced_by_defaults(folder, text):
     folder.mkdir()
