@@ -85,14 +85,11 @@ class Conversations(UseCases):
         """Erase a conversation and what was learned from it; a long one takes several commands."""
         command = message.DeleteConversation(target=_make_target(ctx, request))
         names = {"user": command.target.invoker, "agent": request.agent, "group": request.name}
-        waits_for_inbox = await self.ports.people.record_backlog(ctx, self.ports.command_ends, **names)
-        try:
-            # A repeat gets the time of the first call, and so spares what was said after that was done.
-            facts = (await self.ports.bus.send(ctx, command)).facts
-        except ServiceError as error:
-            if waits_for_inbox and error.reason is Reason.NOT_FOUND:  # All its messages may still be in the inbox.
-                return
-            raise
+        # A repeat gets the time of the first call, and so spares what was said after that was done.
+        first = await self.ports.people.send_erasure(ctx, self.ports.command_ends, command, "conversation", **names)
+        if isinstance(first, str):  # All its messages are still in the inbox.
+            return
+        facts = first.facts
         begun = facts[0].time
         for part in count(1):
             oldest = await self.ports.queries.messages(ctx.tenant, _make_filter(command.target), 0, 1)

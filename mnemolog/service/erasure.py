@@ -133,11 +133,9 @@ class Erasures(UseCases):
                 return await self._erase_tenant(ctx, time.monotonic() + seconds)
             case "owner":
                 owner = Owner(agent=request.agent or "", invoker=request.invoker or "")
-                await self.ports.people.record_backlog(
-                    ctx, self.ports.command_ends, user=owner.invoker, agent=owner.agent
-                )
-                accepted = await self.ports.bus.send(ctx, EraseOwner(target=owner), "owner")
-                return Erasure(kind="owner", id=own_id(accepted.facts[0].stream))
+                names, ends = {"user": owner.invoker, "agent": owner.agent}, self.ports.command_ends
+                result = await self.ports.people.send_erasure(ctx, ends, EraseOwner(target=owner), "owner", **names)
+                return Erasure(kind="owner", id=result if isinstance(result, str) else own_id(result.facts[0].stream))
             case kind:
                 identifier = normalize_id(request.id or "", kind)
                 command = Erase(target=ThingTarget(kind=kind, id=identifier))
@@ -227,7 +225,7 @@ class Erasures(UseCases):
             fields = {"kind": "tenant", "id": ctx.tenant, "done": "reason" not in more, **counts, **more}
             return Erasure.model_validate(fields)
 
-        waits_for_inbox = await people.record_backlog(ctx, self.ports.command_ends)
+        waits_for_inbox = await people.record_tenant_backlog(ctx, self.ports.command_ends)
         extent = await self._find_tenant_edge(ctx)
         if await people.edges.wait_briefly(extent.edge) and await people.edges.wait(ctx, extent.edge):
             return report(reason="lag")

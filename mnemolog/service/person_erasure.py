@@ -32,7 +32,7 @@ from mnemolog.domain.erasure.owner import Bound, EraseOwner
 from mnemolog.domain.erasure.ranges import Erase, EraseRange, EraseTarget, ThingTarget
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.ids import slot_of
-from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
 from mnemolog.domain.values.schema import Command, dump_given, nonempty
 from mnemolog.domain.values.streams import kind_of, own_id
@@ -46,6 +46,7 @@ from mnemolog.service.errors import Failure, ServiceError, rejection_error
 from mnemolog.service.holds import ACTOR, Holds, name_holders
 
 _Key = TypeVar("_Key")
+_BACKLOG_PART = "backlog"
 NOBODY = "(the whole tenant)"
 """The user of a note that is not about a person."""
 
@@ -91,21 +92,26 @@ class ErasablePeople:
             raise rejection_error(result)
         return own_id(result.facts[0].stream), extent
 
-    async def record_backlog(self, ctx: Context, command_ends: CommandEnds, **names: str) -> bool:
-        """Have what waits in the inbox erased when it arrives: that of a tenant, or what `names` select in a `Backlog`.
+    async def record_tenant_backlog(self, ctx: Context, command_ends: CommandEnds) -> bool:
+        """Have a tenant's part of the inbox erased when it arrives; return whether something still waits."""
+        return await self._record_backlog(ctx, await self._find_backlog(ctx, command_ends)) is not None
 
-        Return whether something still waits. A repeated call spares what was published after the first.
+    async def send_erasure(
+        self, ctx: Context, command_ends: CommandEnds, command: Command, noun: str, **names: str
+    ) -> Accepted | str:
+        """Send a command that erases what `names` select in a `Backlog`, and have the same erased from the inbox.
+
+        If nothing is stored but something may arrive, return the id of the note. Raises ServiceError.
         """
-        if self._inbox is None:
-            return False
-        request = None if ctx.idempotency_key is None else self._bus.make_id(ctx, "backlog")
-        if request and (first := await self.finder.find_request(ctx.tenant, request)):
-            return any(note.id == first[0] for note in await self.views.notes(ctx.tenant, NOBODY))
-        backlog = await self.backlogs.take(**names)
-        if backlog is not None:
-            extent = Extent(edge=await self.edges.take(command_ends), tenant=True, **nonempty(request=request))
-            await self.begin(Context(ctx.principal), NOBODY, extent, None, backlog)
-        return backlog is not None
+        pending = await self._find_backlog(ctx, command_ends, **names)
+        try:
+            accepted = await self._bus.send(ctx, command, noun)
+        except ServiceError as error:  # After any other refusal, such as by a legal hold, nothing may be erased later.
+            if error.reason is Reason.NOT_FOUND and (note := await self._record_backlog(ctx, pending)):
+                return note
+            raise
+        await self._record_backlog(ctx, pending)
+        return accepted
 
     async def finish(self, ctx: Context, user: str, identifier: str, extent: Extent) -> Progress:
         """Carry out a recorded erasure, unless it has ended. Raises ServiceError if the views stay behind its edge."""
@@ -176,6 +182,28 @@ class ErasablePeople:
             events = await self.finder.find_unfinished(ctx.tenant, events)
         await self._send(ctx, {one: RevokeToken(target=TokenTarget(token=one)) for one in records.tokens})
         return left
+
+    async def _find_backlog(
+        self, ctx: Context, command_ends: CommandEnds, **names: str
+    ) -> tuple[Extent, Backlog] | None:
+        backlog = await self.backlogs.take(**names)
+        if backlog is None:
+            return None
+        request = None if ctx.idempotency_key is None else self._bus.make_id(ctx, _BACKLOG_PART)
+        return Extent(edge=await self.edges.take(command_ends), tenant=True, **nonempty(request=request)), backlog
+
+    async def _record_backlog(self, ctx: Context, pending: tuple[Extent, Backlog] | None) -> str | None:
+        """Return the id of this call's open note, if it has one. A repeat spares what came after the first call."""
+        if self._inbox is not None and ctx.idempotency_key is not None:
+            first = await self.finder.find_request(ctx.tenant, self._bus.make_id(ctx, _BACKLOG_PART))
+            if first is not None:
+                return next(
+                    (note.id for note in await self.views.notes(ctx.tenant, NOBODY) if note.id == first[0]), None
+                )
+        if pending is None:
+            return None
+        extent, backlog = pending
+        return (await self.begin(Context(ctx.principal), NOBODY, extent, None, backlog))[0]
 
     async def _hide_remains(self, ctx: Context, note: Note) -> Progress:
         """Hide what is left of a note's data, and close the note if that was all."""

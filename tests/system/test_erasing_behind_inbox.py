@@ -67,18 +67,23 @@ def read_texts(http):
 def test_guarantee_7_people_owners_and_conversations(stack):
     http = stack.gateway.http
     http.post("/memories", json={"user": "ann", "text": "gone: stored"}).raise_for_status()
+    said = {"user": "eve", "messages": [{"role": "user", "text": "held"}]}
+    http.post("/conversations/trip/messages", json=said).raise_for_status()
+    http.put("/people/eve/hold", json={}).raise_for_status()
     job = hold_up_inbox(stack)
+    publish(stack, message_event("eve", "trip", "held, too"))
+    assert http.delete("/conversations/trip?user=eve").status_code == 409
+    http.delete("/people/eve/hold").raise_for_status()
     publish(stack, *(memory_event(user, "gone: waited") for user in ("ann", "cem", "dora")), b"unreadable")
     publish(stack, message_event("ann", "trip", "gone: said"), message_event("bob", "trip", "gone: said"))
     publish(stack, message_event("bob", "work", "another conversation"), memory_event("bob", "another person"))
 
     erased = http.delete("/people/ann", headers={"idempotency-key": "1"}).json()
     assert (erased["done"], erased["erased"]["agents"]) == (False, 1)
-    assert read_texts(http) == []
+    assert read_texts(http) == ["held"]
     assert http.delete("/people/cem").status_code == 202, "a person of whom only the inbox knows"
     assert http.delete("/conversations/trip?user=bob").status_code == 204
     owner = {"kind": "owner", "agentID": "assistant", "invokerID": "dora"}
-    http.post("/memories", json={"user": "dora", "text": "gone: stored"}).raise_for_status()
     http.post("/v1/admin/erasures", json=owner).raise_for_status()
     http.post("/memories", json={"user": "ann", "text": "later by HTTP"}).raise_for_status()
     publish(stack, memory_event("ann", "later by the inbox"), message_event("bob", "trip", "later said"))
@@ -87,7 +92,15 @@ def test_guarantee_7_people_owners_and_conversations(stack):
     stack.gateway.stop()  # So it is the retention worker that finishes them.
     job.commit_transaction(60)
     http = stack.start("serve", "--no-auth").wait_ready().http
-    kept = ["another conversation", "another person", "later by HTTP", "later by the inbox", "later said"]
+    kept = [
+        "another conversation",
+        "another person",
+        "held",
+        "held, too",
+        "later by HTTP",
+        "later by the inbox",
+        "later said",
+    ]
     until(lambda: read_texts(http) == kept, pause=0.5)
     until(lambda: http.delete("/people/ann", headers={"idempotency-key": "1"}).json()["done"], pause=0.5)
     assert read_texts(http) == kept

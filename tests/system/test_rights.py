@@ -40,7 +40,7 @@ from mnemolog.workers.inbox.offsets import has_inbox, wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.publishing import inbox_event
-from tests.secured import PASSWORDS, Secured
+from tests.secured import PASSWORDS, USER, Secured
 from tests.system.sequencers import everything
 from tests.waiting import until
 
@@ -152,6 +152,8 @@ def test_the_rules_of_the_page_are_enough(roles: Roles) -> None:
         own = replace(roles.cluster, options=roles.options(role))
         assert asyncio.run(has_inbox(own))
         asyncio.run(wait_forwarded(own, 120))
+    for role, readable in (("sequencer", False), ("gateway", False), (USER, True)):  # An audit works for all three.
+        assert bool(asyncio.run(read_dead_letters(replace(roles.cluster, options=roles.options(role))))) is readable
     roles.stack.close()  # with that, the gateway writes what was read to the usage log
     for log in logs:
         assert "AuthorizationFailed" not in log.read_text()
@@ -173,6 +175,14 @@ def test_the_rules_are_enough_for_vectors(roles: Roles) -> None:
 
     asyncio.run(WorkerRole(settings, "vectors", FACTS, opened, group(settings)).run())
     assert read == [0]
+
+
+async def read_dead_letters(cluster: Cluster) -> set[str]:
+    log = KafkaLog(cluster)
+    try:
+        return await log.find_dead_letters(0)
+    finally:
+        await log.close()
 
 
 async def texts(cluster: Cluster) -> int:

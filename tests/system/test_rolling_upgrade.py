@@ -36,6 +36,13 @@ with Memory(sys.argv[1]) as memory:
         added = memory.add(text, user=user)
         assert memory.get(added.id).text == text
         assert added.id in [hit.id for hit in memory.search(text, user=user, limit=100)]
+        passing = memory.add("passing", user="guest")
+        memory.update(passing.id, text="changed")
+        talk = memory.conversation("talk", user="guest")
+        talk.add("user", text)
+        assert [message.text for message in talk.messages()] == [text]
+        talk.delete()
+        assert memory.forget(user="guest")
         print(added.id, flush=True)
         if select.select([sys.stdin], [], [], 0.3)[0]:
             break
@@ -95,7 +102,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
 
         def let_client_work():
             count = len(acknowledged.read_text().split())
-            until(lambda: client.poll() is not None or len(acknowledged.read_text().split()) > count + 3, patience=180)
+            until(lambda: client.poll() is not None or len(acknowledged.read_text().split()) > count + 1, patience=180)
             assert client.poll() is None, "a call has failed"
 
         let_client_work()

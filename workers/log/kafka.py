@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
-from aiokafka.errors import KafkaError, MessageSizeTooLargeError
+from aiokafka.errors import KafkaError, MessageSizeTooLargeError, TopicAuthorizationFailedError
 
 from mnemolog.domain.values.errors import Fenced, Malformed, Unavailable
 from mnemolog.domain.values.records import CommandRecord, FactRecord, OutcomeRecord, Transaction, is_stray
@@ -178,13 +178,18 @@ class KafkaLog:
         return sorted(self._strays[partition])
 
     async def find_dead_letters(self, partition: int) -> set[str]:
-        """Return the keys of a partition's dead letters; none if this user may not see them. Raises Unavailable."""
+        """Return the keys of a partition's dead letters; none if this user may not read them. Raises Unavailable."""
         keys: set[str] = set()
-        if await fetch_topics(self._cluster, [DEAD_LETTERS]):
+        if not await fetch_topics(self._cluster, [DEAD_LETTERS]):
+            return keys
+        try:
             start, end = await self.bounds(partition, DEAD_LETTERS)
             while start < end and (page := await self._read(DEAD_LETTERS, partition, start, _LETTERS_AT_ONCE)):
                 keys.update((letter.key or b"").decode("utf-8", "replace") for letter in page)
                 start = page[-1].offset + 1
+        except Unavailable as error:
+            if not isinstance(error.__cause__, TopicAuthorizationFailedError):
+                raise
         return keys
 
     def _admit_fact(self, partition: int, record: FetchedRecord) -> bool:
