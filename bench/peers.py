@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from bench.rounds import Figures
@@ -24,16 +25,16 @@ def compare_peers(size: int, path: Path) -> dict[str, Figures]:
     return dict(json.loads(subprocess.check_output(command, cwd=_ROOT)))  # noqa: S603 -- our own
 
 
-def install_peers() -> Path:
+def install_peers(packages: Sequence[str] = PACKAGES, folder: str = "peers") -> Path:
     """Return the Python that has all of them; the first time, install them."""
-    where = Path(sys.prefix) / "peers"
+    where = Path(sys.prefix) / folder
     python, done = where / "bin" / "python", where / "packages"
-    wanted = "\n".join(PACKAGES)
+    wanted = "\n".join(packages)
     if not done.exists() or done.read_text() != wanted:
         sys.stderr.write("Installing what mnemolog is compared with, once.\n")
         uv = [sys.executable, "-m", "uv"]
         subprocess.run([*uv, "venv", "--quiet", "--clear", "--python", sys.executable, str(where)], check=True)  # noqa: S603
         install = [*uv, "pip", "install", "--quiet", "--python", str(python), "--editable", f"{_ROOT}[embedded]"]
-        subprocess.run([*install, *PACKAGES], check=True)  # noqa: S603
+        subprocess.run([*install, *packages], check=True)  # noqa: S603
         done.write_text(wanted)
     return python

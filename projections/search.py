@@ -107,5 +107,10 @@ def _ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion
     ]
     threshold = None if topic.selects else question.threshold or None
     return SearchQuestion(
-        question.text, where=question.where, threshold=threshold, limit=question.limit, periods=periods, distinct=True
+        question.text,
+        where=question.where,
+        threshold=threshold,
+        limit=question.limit,
+        periods=None if periods == [_ALL_TIMES] else periods,
+        for_prompt=True,
     )

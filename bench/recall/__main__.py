@@ -1,4 +1,4 @@
-"""python -m bench.recall PATH [--tuning] [--peers]: the share of a question's evidence that is found, on average."""
+"""python -m bench.recall PATH: the share of a question's evidence that is found, and the tokens that it takes."""
 
 from __future__ import annotations
 
@@ -8,23 +8,33 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from importlib.util import find_spec
 from itertools import groupby
 from pathlib import Path
+from typing import NamedTuple
 
 from bench.peers import install_peers
+from bench.recall import everyday
 from bench.recall.data import Chat, read_chats
-from bench.systems import ChromaPeer, Mem0Peer, MemorySystem
+from bench.recall.peers import PACKAGES, PEERS
 from mnemolog import Memory
+from mnemolog.domain.ports.storage import Embedder
 from mnemolog.projections.recall.message_vectors import cut_for_model
+from mnemolog.projections.recall.token_count import estimate_tokens
 from mnemolog.runtime.search.model import load_embedder
 from mnemolog.runtime.settings.settings import Settings
 
-Find = Callable[[str], Iterable[str]]
-"""Returns the ids of the turns that a system finds for a question."""
+
+class Result(NamedTuple):
+    """The ids of the turns that a system finds for a question, and what they would cost in a prompt."""
+
+    turns: set[str]
+    tokens: int
+
+
+Find = Callable[[str], Result]
 
 
 def fill_ours(memory: Memory, chat: Chat, user: str) -> dict[str, Find]:
@@ -35,53 +45,78 @@ def fill_ours(memory: Memory, chat: Chat, user: str) -> dict[str, Find]:
         messages = [{"role": one.role, "name": one.name, "text": one.text, "created": one.created} for one in turns]
         added = memory.conversation(name, user=user).add_many(messages)
         ids |= {message.id: turn.id for message, turn in zip(added, turns, strict=True)}
-    while memory.search_messages("anything", user=user).missing:
-        time.sleep(1)
-    return {
-        "mnemolog, 10 hits": lambda query: [ids[hit.id] for hit in memory.search_messages(query, user=user)],
-        "mnemolog, 1,000 tokens": lambda query: [ids[item.id] for item in memory.context(query, user=user).items],
-    }
+    everyday.wait_for_vectors(memory, user)
+
+    def search(query: str) -> Result:
+        return _count_whole_turns(chat, {ids[hit.id] for hit in memory.search_messages(query, user=user)})
+
+    def gather(query: str) -> Result:
+        context = memory.context(query, user=user)
+        return Result({ids[item.id] for item in context.items}, context.tokens)
+
+    return {"mnemolog, 10 hits": search, "mnemolog, context": gather}
 
 
-def fill_peer(peer: MemorySystem, chat: Chat, user: str) -> Find:
+def fill_peer(name: str, folder: Path, embedder: Embedder, chat: Chat) -> Find:
     """Add each turn as a text of its own, the same that mnemolog embeds."""
     ids = defaultdict(list)
     for turn in chat.turns:
         ids[cut_for_model({"name": turn.name, "content": turn.text, "role": turn.role.upper()})].append(turn.id)
-    for text in ids:
-        peer.add(text, user)
-    return lambda query: [one for text in peer.search(query, user) for one in ids[text]]
+    folder.mkdir()
+    search = PEERS[name](folder, embedder, list(ids))
+    return lambda query: _count_whole_turns(chat, {turn for text in search(query) for turn in ids[text]})
 
 
-def measure(chats: Iterable[Chat], folder: Path, *, with_peers: bool) -> dict[str, float]:
-    """Return each system's recall, and the number of questions."""
-    peers: dict[str, MemorySystem] = {}
-    if with_peers:
-        embedder = load_embedder(Settings(data=folder))
-        peers = {"chromadb": ChromaPeer(folder / "chroma", embedder), "mem0": Mem0Peer(folder, embedder)}
-    shares: dict[str, list[float]] = defaultdict(list)
+def _count_whole_turns(chat: Chat, ids: set[str]) -> Result:
+    return Result(ids, sum(estimate_tokens(turn.text) for turn in chat.turns if turn.id in ids))
+
+
+def measure(
+    chats: Iterable[Chat], folder: Path, peers: Sequence[str], *, with_everyday: bool
+) -> Iterator[everyday.Figures]:
+    """Yield the figures of each question or turn, by what they measure."""
+    embedder = load_embedder(Settings(data=folder)) if peers else None
     with Memory(folder / "memory") as memory:
         for number, chat in enumerate(chats):
-            systems = fill_ours(memory, chat, str(number))
-            systems |= {f"{name}, 10 hits": fill_peer(peer, chat, str(number)) for name, peer in peers.items()}
+            user = str(number)
+            systems = fill_ours(memory, chat, user)
+            if embedder is not None:
+                systems |= {
+                    f"{name}, 10 hits": fill_peer(name, folder / (name + user), embedder, chat) for name in peers
+                }
             for name, find in systems.items():
-                shares[name] += [len(evidence & set(find(query))) / len(evidence) for query, evidence in chat.questions]
-    questions = max(map(len, shares.values()), default=0)
-    return {"questions": questions} | {name: round(statistics.mean(found), 3) for name, found in shares.items()}
+                for query, evidence in chat.questions:
+                    turns, tokens = find(query)
+                    yield {f"{name}: evidence": [len(evidence & turns) / len(evidence)], f"{name}: tokens": [tokens]}
+            if with_everyday:
+                yield everyday.measure_idle_turns(memory, user)
+                yield everyday.measure_times(memory, user, chat)
+                yield everyday.measure_preferences(memory, user)
+        if with_everyday:
+            yield everyday.measure_chinese(memory, "chinese")
 
 
 def main() -> int:
-    """Print the figures as JSON."""
+    """Print the means as JSON."""
     parser = argparse.ArgumentParser(prog="python -m bench.recall", description=__doc__)
     parser.add_argument("path", type=Path, help="LoCoMo's locomo10.json, or BEAM's folder chats/100K")
     parser.add_argument("--tuning", action="store_true", help="the half that the ranking was tuned on, not the other")
-    parser.add_argument("--peers", action="store_true", help="also chromadb and mem0, which are installed apart")
+    parser.add_argument("--everyday", action="store_true", help="also small talk, times, preferences and Chinese")
+    parser.add_argument("--peers", nargs="*", choices=PEERS, help="also these or all peers, which are installed apart")
     options = parser.parse_args()
-    if options.peers and not find_spec("mem0"):
-        return subprocess.call([install_peers(), "-m", "bench.recall", *sys.argv[1:]])  # noqa: S603 -- our own
+    peers = [] if options.peers is None else options.peers or list(PEERS)
+    if peers and not find_spec("lancedb"):
+        python = install_peers(PACKAGES, "recall-peers")
+        return subprocess.call([python, "-m", "bench.recall", *sys.argv[1:]])  # noqa: S603 -- our own
+    chats = list(read_chats(options.path, tuning=options.tuning))
+    figures: everyday.Figures = defaultdict(list)
     with tempfile.TemporaryDirectory() as folder:
-        figures = measure(read_chats(options.path, tuning=options.tuning), Path(folder), with_peers=options.peers)
-    sys.stdout.write(json.dumps(figures, indent=2) + "\n")
+        for measured in measure(chats, Path(folder), peers, with_everyday=options.everyday):
+            for name, values in measured.items():
+                figures[name] += values
+    means = {name: round(statistics.fmean(values), 3) for name, values in figures.items()}
+    questions = sum(len(chat.questions) for chat in chats)
+    sys.stdout.write(json.dumps({"questions": questions} | means, indent=2) + "\n")
     return 0
 
 

@@ -7,6 +7,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from operator import attrgetter
+from typing import cast
 
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT
 from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, get_version
@@ -19,7 +20,7 @@ from mnemolog.projections.recall.memory_ranking import date_memory
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.wording import Turn, continue_request, may_continue
 from mnemolog.service.context import Context
-from mnemolog.service.conversation_models import Message
+from mnemolog.service.conversation_models import Role
 from mnemolog.service.memories import parse_where
 from mnemolog.service.outdated import find_corrections
 from mnemolog.service.recall_models import (
@@ -195,8 +196,16 @@ def _describe_memory(row: MemoryRow, text: str) -> ContextItem:
 
 
 def _describe_message(row: MessageRow, line: Line) -> ContextItem:
-    fields = Message.from_row(row).model_dump(include={"id", "created", "role", "name", "conversation", "agent"})
-    corrections = [identifier for identifier, _ in line.corrections]
     return ContextItem(
-        **fields, version=1, kind="message", text=line.text, outdated=line.outdated, corrected_by=corrections
+        id=row["id"],
+        version=1,
+        kind="message",
+        text=line.text,
+        created=to_text(line.time),
+        role=cast("Role", line.speaker),
+        name=row.get("name"),
+        conversation=row["group"],
+        agent=row["agent"],
+        outdated=line.outdated,
+        corrected_by=[identifier for identifier, _ in line.corrections],
     )

@@ -102,7 +102,7 @@ class ContextItem(ResultModel):
     name: str | None = None
     conversation: str | None = None
     outdated: bool = False
-    corrected_by: list[str] = []
+    corrected_by: list[str] = Field(default_factory=list)
     agent: str | None = None
     pinned: bool = False
 

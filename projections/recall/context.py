@@ -29,10 +29,11 @@ _PINNED_SHARE = 0.25
 _LINE_SHARE, _LINE_TOKENS = 5, 110
 """A text may take a fifth of the budget, or 110 tokens."""
 _UNCUT_BYTES, _LEAST_PASSAGE_BYTES = 200, 60
-_LEAST_LINE_TOKENS = 12
+_DATE_TOKENS = 11
+"""What a line takes at least, beside its text."""
 _TOKEN_BYTES = 4
-_MOST_TOKEN_BYTES = 8
-"""A text with more bytes for each token of its room is cut without being counted."""
+_MOST_TOKEN_CHARACTERS = 5
+"""Counting takes time, so a text with more characters for each token of its room is taken not to fit."""
 _BRACKET = re.compile("[<\uff1c\ufe64]")
 _CORRECTION_BRACKET = re.compile(r"\[(?=\W{0,9}since\W{1,9}changed)", re.IGNORECASE)
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f]")
@@ -97,7 +98,7 @@ def pack_context(query: str, candidates: Candidates, budget: int, now: datetime)
 
     # Of equally good messages, the shorter is taken. The best is never passed over for shorter ones.
     messages = [*messages[:1], *sorted(messages[1:], key=value, reverse=True)]
-    packer = _Packer(query, now.tzinfo, longest, least_cut=min(_LINE_TOKENS, room // 3))
+    packer = _Packer(query, now.tzinfo, longest, least_cut=min(_LINE_TOKENS, max(room // 3, 1)))
     packer.fill(pinned, min(room, int(budget * _PINNED_SHARE)), GIVEN_LIMIT // 2, whole=True)
     first = len(packer.lines)
     if messages:
@@ -126,6 +127,7 @@ class _Packer:
         self.lines: list[Line] = []
         self.sizes: dict[str, int] = {}
         self.tokens = 0
+        self._measured: dict[tuple[str, str], int] = {}
         self._given: set[str] = set()
         self._texts: set[tuple[str, str]] = set()
         self._chats: set[Hashable] = set()
@@ -136,8 +138,11 @@ class _Packer:
             opens_chat = line.chat is not None and line.chat not in self._chats
             heading_tokens = _HEADING_TOKENS * opens_chat
             room = most_tokens - self.tokens - heading_tokens
+            is_hopeless = room < _DATE_TOKENS + min(self._least_cut, len(line.text) / _MOST_TOKEN_CHARACTERS)
+            if is_hopeless or line.id in self.sizes:
+                continue
             ids = {line.id, *(identifier for identifier, _ in line.corrections)}
-            if room < _LEAST_LINE_TOKENS or line.id in self.sizes or len(self._given | ids) > most_given:
+            if len(self._given) + len(ids - self._given) > most_given:
                 continue
             if (text := _identify(line)) in self._texts or (fitted := self._fit(line, room, whole=whole)) is None:
                 continue
@@ -152,27 +157,29 @@ class _Packer:
 
     def _fit(self, line: Line, room: int, *, whole: bool) -> tuple[Line, int] | None:
         """Return a line within `room` tokens and its size. Short texts stay whole: half may say the opposite."""
-        size_bytes = len(line.text.encode())
-        may_cut = not whole and size_bytes > _UNCUT_BYTES
+        may_cut = not whole and len(line.text.encode()) > _UNCUT_BYTES
         if may_cut:
             may_cut = room >= self._least_cut
             room = min(room, self._longest + sum(estimate_tokens(text) for _, text in line.corrections))
-        if size_bytes <= room * _MOST_TOKEN_BYTES and (size := self._measure(line)) <= room:
+        if len(line.text) <= room * _MOST_TOKEN_CHARACTERS and (size := self._measure(line)) <= room:
             return line, size
         if not may_cut:
             return None
         bare = self._measure(line._replace(text=""))
         sample = line.text[: room * _TOKEN_BYTES]
-        most_bytes = (room - bare) * len(sample.encode()) // estimate_tokens(sample)
+        most_bytes = (room - bare) * len(sample.encode()) // (estimate_tokens(sample) or 1) * 9 // 10
+        cut = line
         while most_bytes >= _LEAST_PASSAGE_BYTES:
-            cut = line._replace(text=find_passage(line.text, self._query, most_bytes))
+            cut = cut._replace(text=find_passage(cut.text, self._query, most_bytes))
             if (size := self._measure(cut)) <= room:
                 return cut, size
             most_bytes = len(cut.text.encode()) * (room - bare) // (size - bare) * 9 // 10
         return None
 
     def _measure(self, line: Line) -> int:
-        return estimate_tokens(line.render(self._zone))
+        if (key := (line.id, line.text)) not in self._measured:  # A memory may be tried twice.
+            self._measured[key] = estimate_tokens(line.render(self._zone))
+        return self._measured[key]
 
 
 def _escape_corrections(text: str) -> str:

@@ -77,7 +77,7 @@ class MemoryRanking:
             hits: list[RankedMemory] = []
             for at in range(0, len(candidates), wanted):
                 hits += await self._read_hits(candidates[at : at + wanted])
-                hits = _keep_newest_copies(hits) if self._question.distinct else hits
+                hits = _keep_newest_copies(hits) if self._question.for_prompt else hits
                 if len(hits) >= limit:
                     return hits[:limit]
             if exhausted:
@@ -107,7 +107,8 @@ class MemoryRanking:
         near, exhausted = await self._find_near(vector, _BY_MEANING * wanted)
         names = list(dict.fromkeys([*near, *names]))
         cosines = dict(near) if vector is query.vector else {}
-        cosines |= await self._compare(query.vector, [name for name in names if name not in cosines])
+        known = near if self._question.for_prompt else cosines
+        cosines |= await self._compare(query.vector, [name for name in names if name not in known])
         # For those found by words alone, the plain cosine stands in: that saves a third call of the index.
         farthest = min(near.values(), default=1.0)
         share = WEIGHTS.memory_meaning * max(query.readable, WEIGHTS.least_readable)

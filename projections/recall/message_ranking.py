@@ -132,6 +132,8 @@ class MessageRanking:
         has_copies[table.text_number[table.is_repeat]] = True
         places = np.flatnonzero(has_copies[table.text_number] & np.isfinite(scores))
         merged, further = scores.copy(), np.full(len(scores), -np.inf)
+        if not len(places):
+            return merged, further
         texts = table.text_number[places]
         best = find_best_of_copies(texts, scores[places])
         # "Yes" means something else after each question, so a search keeps to the copies that fit.
@@ -178,6 +180,7 @@ def score_text(words: Scores, cosines: Scores | None, embedded: Mask, counted: M
 def score_neighbours(table: MessageTable, scores: Scores) -> Scores:
     """Stage 2. A message that stands alone must not lose for it, so it counts in the place of missing neighbours."""
     around = np.where(table.neighbours == NONE, WEIGHTS.alone * scores, scores[table.neighbours])
+    around = np.where(find_lone(table), np.maximum(around, WEIGHTS.alone * scores), around)
     gains = around * np.array(WEIGHTS.neighbours)[:, None]
     answers = np.append(table.asks, False)[table.neighbours[PREVIOUS]]
     gains[PREVIOUS] = np.where(answers, WEIGHTS.after_question * around[PREVIOUS], gains[PREVIOUS])
@@ -207,15 +210,26 @@ def score_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Scores
 
 def score_form(table: MessageTable, question: MessageQuestion) -> Scores:
     """Count less what says little, what is long enough to match anything, and the assistant, who repeats the person."""
-    scores: Scores = -WEIGHTS.length * np.abs(np.log(np.clip(table.length, 1, WEIGHTS.longest) / WEIGHTS.best_length))
+    lengths = np.clip(table.length, 1, WEIGHTS.longest)
+    scores: Scores = -WEIGHTS.length * np.abs(np.log(lengths / WEIGHTS.best_length))
+    # "I avoid dairy" is short and has few tokens to match, but it says all.
+    scores[find_lone(table) & ~table.asks & (lengths < WEIGHTS.best_length)] = WEIGHTS.lone_statement
     return scores + WEIGHTS.assistant * table.by_assistant if question.prefer_user else scores
 
 
 def score_conversation(table: MessageTable, scores: Scores) -> Scores:
-    """Favour all messages of a conversation that has a good match."""
+    """Favour all messages of a conversation that has a good match. A lone message has at least the usual gain."""
     best = np.full(len(table.conversations), -np.inf)
     np.maximum.at(best, table.conversation, scores)
-    return WEIGHTS.conversation * np.take(best, table.conversation)
+    gains = WEIGHTS.conversation * np.take(best, table.conversation)
+    return np.where(find_lone(table), np.maximum(gains, gains.mean()), gains)
+
+
+def find_lone(table: MessageTable) -> Mask:
+    """Return the messages that are alone in their conversations, or all that the person said in them."""
+    by_person = np.bincount(table.conversation, ~table.by_assistant)[table.conversation]
+    lone: Mask = np.where(table.by_assistant, (table.neighbours == NONE).all(axis=0), by_person == 1)
+    return lone
 
 
 def _select_top(scores: Scores, count: int) -> Places:

@@ -109,6 +109,8 @@ class MessageSearch:
         self, partition: int, scope: Scope, keys: list[str], where: Condition | None
     ) -> list[MessageRow | None]:
         """Return the messages with their speech as content; None for those that may not be shown."""
+        if not keys:
+            return []
         hiding = await erased_owners(self._store, [partition], scope.tenant)
         return [
             cast("MessageRow", {**row, "content": extract_speech(row)})
@@ -134,13 +136,13 @@ async def _collect_hits(
     while True:
         excluded = [place for place, row in rows.items() if row is None]
         best = ranking.best(count, excluded)
-        if all(rows.get(place) for place, _ in best[:limit]):
-            return [RankedMessage(row, score) for place, score in best[:limit] if (row := rows[place])]
         places = [place for place, _ in best if place not in rows]
         if excluded:  # Reading ahead keeps the rounds few if most messages are excluded.
             places += islice((place for place in ranking.list_copies(excluded) if place not in rows), count)
             count = min(4 * count, _MOST_ROWS)
         rows |= await read_rows(places)
+        if all(rows[place] for place, _ in best[:limit]):
+            return [RankedMessage(row, score) for place, score in best[:limit] if (row := rows[place])]
 
 
 def _count_missing(table: MessageTable, question: MessageQuestion) -> int:

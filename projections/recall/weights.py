@@ -27,8 +27,8 @@ class Weights:
     neighbours: tuple[float, ...] = (0.2, 0.1, 0.1, 0.05)
     after_question: float = 0.6
     """The weight of the previous message if it asks something."""
-    alone: float = 0.5
-    """What a message counts for itself in the place of each neighbour that its conversation lacks."""
+    alone: float = 1.0
+    """What a message counts for itself in the place of a missing neighbour; a lone one, at least, for each."""
     speaker: float = 1.5
     date: float = 2.0
     half_life_before: float = 1.0
@@ -38,6 +38,8 @@ class Weights:
     best_length: int = 250
     longest: int = 4_000
     """Bytes. A message loses `length` times the logarithm of how much shorter or longer it is than the best."""
+    lone_statement: float = 0.4
+    """What a short statement gains instead, if it is all that a person said in its conversation."""
     assistant: float = -1.25
     conversation: float = 0.25
     """The share of its conversation's best score that each message gains."""

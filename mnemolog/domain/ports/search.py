@@ -36,7 +36,8 @@ class SearchQuestion:
     `threshold` is the lowest similarity of a result; with None, the best `limit` results are returned, however low
     their similarity is. A search by words has no similarity, so a threshold is a ValueError there. With `strict`, the
     search fails if some memories cannot be searched by meaning yet. With `periods`, only memories that were known or
-    corrected in one of them are returned. With `distinct`, only the newest of equal texts is.
+    corrected in one of them are returned. `for_prompt` returns only the newest of equal texts,
+    and leaves out similarities that the ranking does not need.
     """
 
     text: str
@@ -46,7 +47,7 @@ class SearchQuestion:
     limit: int = 10
     strict: bool = False
     periods: Sequence[Period] | None = None
-    distinct: bool = False
+    for_prompt: bool = False
 
     def __post_init__(self) -> None:
         """Refuse a threshold in a search by words."""

@@ -118,6 +118,11 @@ def test_a_correction_is_given_with_the_outdated_answer(memory, user):
     assert memory.conversation("new", user=user).add("assistant", "Lisbon.", given=context) in memory.answers(entry.id)
 
 
+def test_a_chinese_note_is_found_by_a_single_character(memory, user):
+    memory.add_many([{"text": text} for text in ("我的手机是华为", "家里养了一只猫", "我的老家在四川")], user=user)
+    assert memory.search("我的猫是什么颜色", user=user, mode="words")[0].text == "家里养了一只猫"
+
+
 def test_a_day_of_expiry_lasts_to_its_end(memory, user):
     day = datetime.now(UTC).date() + timedelta(1)
     expires = memory.add("A voucher", user=user, expires=day).expires

@@ -105,7 +105,7 @@ def test_a_message_of_a_replaced_memory_is_marked_and_deleting_takes_the_predece
     (lisbon,) = learn("I live in Lisbon.")["added"]
     lines = call("recall.context", query="live", user="ann")["text"].splitlines()
     assert {"[since changed: " in line and "Lisbon" in line for line in lines if "Berlin" in line} == {True}
-    assert {"outdated" in line for line in lines if "Lisbon" in line} == {False}
+    assert {"[since changed: " in line for line in lines if "Lisbon" in line and "Berlin" not in line} == {False}
     assert call("erasures.preview", kind="memory", id=lisbon["id"])["memories"] == 2
     assert call("erasures.preview", kind="message", id=lisbon["sources"][0])["memories"] == 1
     call("memories.delete", id=lisbon["id"])

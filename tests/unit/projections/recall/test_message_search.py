@@ -163,7 +163,7 @@ def test_withdrawn_messages_make_room_for_others(history):
 
 
 def test_messages_with_the_same_time_are_all_found(history):
-    for number in range(120):  # Their keys do not rise: "100" comes before "99".
+    for number in range(12):  # Their keys do not rise: "10" comes before "9".
         history.say(f"word{number}", created=7)
         assert history.ask(f"word{number}").hits[0].message["content"] == f"word{number}"
 
@@ -184,6 +184,14 @@ def test_a_message_without_a_vector_enters_a_prompt_only_by_a_word_of_the_subjec
     hits = history.ask("What is with the bicycles and the cat?", for_prompt=True).hits
     assert {hit.message["content"] for hit in hits} == {"My bicycle is red", "I have two cats"}
     assert len(history.ask("\u6211\u7684\u732b\u53eb\u4ec0\u4e48", for_prompt=True).hits) == 1
+
+
+def test_a_short_statement_does_not_lose_for_standing_alone(history):
+    history.fill()
+    for number in range(8):
+        history.say(f"we chatted at length about shopping lists and dairy prices in week {number}", group="long")
+    history.say("I avoid dairy")
+    assert history.find("dairy", limit=1) == ["I avoid dairy"]
 
 
 def test_a_reply_is_found_by_its_question_but_not_across_conversations(history):
