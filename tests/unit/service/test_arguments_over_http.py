@@ -69,3 +69,11 @@ def test_an_argument_counts_wherever_it_is_sent(send):
 def test_a_pasted_address_keeps_its_plus_and_an_encoded_name_its_space(send, pasted, user):
     entry = send("POST", "/memories", {"user": user, "text": "a"}).json()
     assert send("GET", f"/memories?user={pasted}&limit=9").json()["items"] == [entry]
+
+
+def test_a_client_that_cannot_page_gets_ten_large_messages_at_once(send):
+    for number in range(10):
+        message = {"role": "tool", "text": str(number) * 900_000}
+        assert send("POST", "/conversations/files/messages", {"user": "large", "messages": [message]}).is_success
+    for query in ("last=10", "limit=10"):
+        assert len(send("GET", f"/conversations/files/messages?user=large&{query}").json()["items"]) == 10
