@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
 from mnemolog.client import corrections, learning, recall, requests, turns
-from mnemolog.client.corrections import Applier, AsyncErasurePlan, AsyncUndoPlan
+from mnemolog.client.corrections import AsyncApplier, AsyncErasurePlan, AsyncUndoPlan
 from mnemolog.client.errors import TooLarge
 from mnemolog.client.learning import Learned, LearningEstimate, Origin
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
@@ -224,7 +224,7 @@ class AsyncMemory:
         among = {"writer": writer, "conversation": conversation, "since": since, "until": until, "of": of}
         preview = corrections.preview_undo(user=user, agent=agent, keep_answers=keep_answers or None, **among)
         plan = await self.send(preview)
-        return AsyncUndoPlan(**vars(plan), apply=Applier(corrections.apply_undo(preview, plan), self))
+        return AsyncUndoPlan(**vars(plan), apply=AsyncApplier(corrections.apply_undo(preview, plan), self))
 
     async def plan_erasure(
         self,
@@ -242,7 +242,7 @@ class AsyncMemory:
         """
         among = {"about": about, "containing": containing, "where": where}
         plan = await self.send(corrections.preview_erasure(user=user, agent=agent, **among))
-        return AsyncErasurePlan(**vars(plan), apply=Applier(corrections.apply_erasure(plan), self))
+        return AsyncErasurePlan(**vars(plan), apply=AsyncApplier(corrections.apply_erasure(plan), self))
 
     # ---- people ------------------------------------------------------------------------------------------------------
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, fields, replace
 from datetime import datetime
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self, TypeVar
 
 from mnemolog.client.errors import Invalid
 from mnemolog.client.models import Json
@@ -16,28 +16,26 @@ from mnemolog.client.requests import ClientRequest, make_request
 
 _TIMEOUT_SECONDS = 900.0
 """For a request that plans or makes thousands of changes."""
-_Result_co = TypeVar("_Result_co", covariant=True)
 
 
 class _Client(Protocol):
     def send(self, request: ClientRequest[Any]) -> Any: ...
 
 
-class Applier(Generic[_Result_co]):
+class Applier:
     """The `apply` of a plan. A plan that was pickled needs a client again: `plan.apply(memory)`."""
 
     def __init__(self, request: ClientRequest[Any] | None = None, client: _Client | None = None) -> None:
         self._request = request
         self._client = client
 
-    def __call__(self, memory: _Client | None = None) -> _Result_co:
+    def __call__(self, memory: _Client | None = None) -> Any:
         """Apply the plan. Raises Invalid if there is no client."""
         client = memory or self._client
         if client is None or self._request is None:
             message = "this plan has no client: after unpickling, call `plan.apply(memory)`"
             raise Invalid(message)
-        result: _Result_co = client.send(self._request)
-        return result
+        return client.send(self._request)
 
     def __deepcopy__(self, _memo: object) -> Self:
         """A copy of a plan can be applied like the original."""
@@ -45,7 +43,15 @@ class Applier(Generic[_Result_co]):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Leave out the client, with its connections and its token."""
-        return Applier, (self._request,)
+        return type(self), (self._request,)
+
+
+class AsyncApplier(Applier):
+    """The same as a coroutine function, so that a framework's background task awaits it."""
+
+    async def __call__(self, memory: _Client | None = None) -> Any:
+        """Apply the plan. Raises Invalid if there is no client."""
+        return await super().__call__(memory)
 
 
 class _Plan:

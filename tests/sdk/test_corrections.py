@@ -9,6 +9,7 @@ import pickle
 
 import pytest
 from pydantic import TypeAdapter
+from starlette.background import BackgroundTask
 
 from mnemolog.cli.main import main
 from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, NotAllowed, NotFound
@@ -266,7 +267,8 @@ def test_holds_rights_and_mistakes(learning_server, memory, tenant):
 def test_the_asynchronous_client_and_the_shell(learning_server, memory, token, capsys, monkeypatch):
     async def forget():
         async with AsyncMemory(learning_server.url, token=token) as client:
-            return await (await client.plan_erasure(user="ann", containing="tea")).apply()
+            plan = await client.plan_erasure(user="ann", containing="tea")
+            await BackgroundTask(plan.apply)()
 
     def run_shell(*options):
         monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"hunter2\n")))
@@ -275,7 +277,7 @@ def test_the_asynchronous_client_and_the_shell(learning_server, memory, token, c
         return capsys.readouterr().out
 
     memory.add_many([{"text": "Likes tea."}, {"text": "\x1b[2J hunter2"}], user="ann")
-    assert asyncio.run(forget()).memories == 1
+    asyncio.run(forget())
     preview = run_shell()
     assert ("hunter2" in preview, "\x1b" in preview, len(memory.list())) == (True, False, 1)
     assert "hunter2" not in run_shell("--apply", "--json")
