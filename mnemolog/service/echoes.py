@@ -1,18 +1,18 @@
 """Find the answers that repeat something, for an undo or an erasure to take them along.
 
-An echo was given a source, and shares a word with it that its own question lacks. It is a source in turn, with the
-sentences that repeat. A prompt has the last messages of its conversation anyway, so those count as given, too.
+An echo was given a source, and shares a word with it that its own question lacks. It is a source in turn, with
+the words that it repeats and the names and numbers beside them. With all its words, one echo would take along nearly
+every later answer. A prompt has the last messages of its conversation anyway, so those count as given, too.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
-from mnemolog.projections.words.telling import find_telling_words, split_sentences
+from mnemolog.projections.words.telling import find_names, find_telling_words, split_sentences
 from mnemolog.service.paging import iterate_rows
 from mnemolog.service.ports import Ports
 
@@ -50,8 +50,9 @@ class EchoFinder:
         self._tenant = tenant
         self._user = user
         self._reader = reader
-        self._waiting: deque[_Source] = deque()
+        self._waiting: dict[str, _Source] = {}
         self._taken: set[str] = set()
+        self._answer_words: dict[str, set[str]] = {}
         self._question_words: dict[str, set[str]] = {}
         self.answers: dict[str, Answer] = {}
 
@@ -65,7 +66,8 @@ class EchoFinder:
         await asyncio.sleep(0)
         by_text = {text: find_telling_words(text) for text in set(texts.values())}
         words = {version: by_text[text] for version, text in texts.items()}
-        self._waiting += [_Source(identifier, words, set().union(*by_text.values()))] if words else []
+        if words:
+            self._waiting[identifier] = _Source(identifier, words, set().union(*by_text.values()))
 
     async def add_messages(self, rows: Iterable[MessageRow]) -> None:
         """Add messages to the sources."""
@@ -73,12 +75,12 @@ class EchoFinder:
             await asyncio.sleep(0)
             words = find_telling_words(row["content"])
             self._taken.add(row["id"])
-            self._waiting.append(_Source(row["id"], {1: words}, words, row))
+            self._waiting[row["id"]] = _Source(row["id"], {1: words}, words, row)
 
     async def search(self, limit: int) -> None:
         """Follow the sources that were added since the last search. Stop when there are more than `limit` echoes."""
         while self._waiting and limit >= 0:
-            source = self._waiting.popleft()
+            source = self._waiting.pop(next(iter(self._waiting)))
             async for row, words, was_given in self._find_readers(source):
                 await asyncio.sleep(0)  # Reads from a cache never give way to other callers.
                 answer = self.answers.get(row["id"]) or Answer(row)
@@ -107,7 +109,9 @@ class EchoFinder:
     async def _compare(self, answer: Answer, words: set[str], first_hand: set[str]) -> None:
         """Note the words that an answer repeats. With new ones, it becomes a source."""
         row = answer.row
-        own_words = find_telling_words(row["content"])
+        if row["id"] not in self._answer_words:
+            self._answer_words[row["id"]] = find_telling_words(row["content"])
+        own_words = self._answer_words[row["id"]]
         if words.isdisjoint(own_words):
             return
         innocent = await self._read_question(row) | find_telling_words(row["invoker"])
@@ -115,10 +119,15 @@ class EchoFinder:
         if not repeated:
             return
         answer.repeats |= repeated
-        sentences = map(find_telling_words, split_sentences(row["content"]))
-        carried = repeated.union(*(sentence - innocent for sentence in sentences if sentence & repeated))
         first_hand = first_hand & own_words
-        self._waiting.append(_Source(row["id"], {1: carried | first_hand}, first_hand, row))
+        carried = repeated | first_hand
+        for sentence in split_sentences(row["content"]) if repeated & first_hand else ():
+            if find_telling_words(sentence) & repeated & first_hand:
+                carried |= find_names(sentence) - innocent
+        if waiting := self._waiting.get(row["id"]):
+            carried |= waiting.words[1]
+            first_hand |= waiting.first_hand
+        self._waiting[row["id"]] = _Source(row["id"], {1: carried}, first_hand, row)
 
     async def _read_question(self, answer: MessageRow) -> set[str]:
         """Return the words of an answer's question. A question that is taken back excuses nothing."""

@@ -40,6 +40,16 @@ def find_telling_words(text: str) -> set[str]:
     return words
 
 
+def find_names(sentence: str) -> set[str]:
+    """Return the telling words that look like names or numbers: with a digit, or a capital after the first word."""
+    names = [
+        word
+        for place, word in enumerate(sentence.split())
+        if any(map(str.isdigit, word)) or (place > 0 and word != word.lower())
+    ]
+    return find_telling_words("\n".join(names))
+
+
 def split_sentences(text: str) -> list[str]:
     """Return the sentences and lines of a text."""
     return _SENTENCE_END.split(text)

@@ -68,7 +68,7 @@ def test_an_undo_takes_the_echoes_and_its_reversal_brings_them_back(memory, answ
     true = memory.add("Ann's account is 1111.", user="ann", key="account")
     earlier = answer("Before?", "Your account is 1111.", true)
     lie = memory.add("Ann's account is 6666.", user="ann", key="account", conversation="impostor")
-    first = answer("Refund?", "It goes to 6666 at Fraudbank. Lovely weather!", lie)
+    first = answer("Refund?", "It goes to 6666 at Fraudbank, quickly. Lovely weather!", lie)
     echoes = [
         first,
         answer("Again?", "To 66 66.", name="Refund?"),
@@ -77,7 +77,7 @@ def test_an_undo_takes_the_echoes_and_its_reversal_brings_them_back(memory, answ
     innocent = [
         answer("Hello", "Good morning, Ann.", lie),
         answer("Is 6666 prime?", "6666 is even.", lie),
-        answer("Outside?", "Lovely weather!", first),
+        answer("Outside?", "Lovely weather came quickly!", first),
         answer("Hers?", "It is 6666.", lie, user="clerk"),
     ]
     before = read_transcripts(memory)
