@@ -115,7 +115,7 @@ $(SERVER): pyproject.toml constraints.txt
 	@touch $@
 
 # The agents' frameworks that mnemolog.integrations has a module for.
-FRAMEWORKS := anthropic,google-adk,langgraph,openai-agents,strands
+FRAMEWORKS := anthropic,google-adk,langchain,langgraph,openai-agents,strands
 
 # Kafka and Redis, which tests and the local stack need, come meanwhile: Kafka's jars by Maven, where Java is, and
 # Debian's Redis by apt, if there is none.

@@ -104,7 +104,7 @@ def test_an_extra_works_alone(extra: str, installed: Callable[[str], Path], tmp_
         assert "Traceback" not in found, command
 
 
-@pytest.mark.parametrize("framework", ["anthropic", "google-adk", "langgraph", "openai-agents", "strands"])
+@pytest.mark.parametrize("framework", ["anthropic", "google-adk", "langchain", "langgraph", "openai-agents", "strands"])
 def test_a_framework_keeps_its_memories_here(framework: str, installed: Callable[[str], Path], tmp_path: Path) -> None:
     """Its tests, which development's own environment skips, pass where it is installed."""
     python = installed(f"embedded,{framework}") / "python"

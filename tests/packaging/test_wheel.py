@@ -116,6 +116,7 @@ def test_the_extras_are_those_that_the_documents_name(metadata: email.message.Me
         "embedded",
         "embedding",
         "gateway",
+        "langchain",
         "langgraph",
         "mcp",
         "models",
