@@ -26,6 +26,8 @@ from mnemolog.projections.recall.token_count import estimate_tokens
 from mnemolog.runtime.search.model import load_embedder
 from mnemolog.runtime.settings.settings import Settings
 
+_CHATS_WITH_PREFERENCES = 4
+
 
 class Result(NamedTuple):
     """The ids of the turns that a system finds for a question, and what they would cost in a prompt."""
@@ -91,7 +93,8 @@ def measure(
             if with_everyday:
                 yield everyday.measure_idle_turns(memory, user)
                 yield everyday.measure_times(memory, user, chat)
-                yield everyday.measure_preferences(memory, user)
+            if with_everyday and number < _CHATS_WITH_PREFERENCES:
+                yield everyday.measure_preferences(memory, user, with_reply=number % 2 == 1)
         if with_everyday:
             yield everyday.measure_chinese(memory, "chinese")
 

@@ -15,6 +15,7 @@ from bench.recall.data import Chat
 from mnemolog import Memory
 
 TURNS = json.loads(Path(__file__).with_suffix(".json").read_bytes())
+_REPLIES = ("Noted.", "Thanks for telling me, I will keep that in mind.", "Understood!")
 Figures = dict[str, list[float]]
 
 
@@ -48,10 +49,13 @@ def measure_times(memory: Memory, user: str, chat: Chat) -> Figures:
     return figures
 
 
-def measure_preferences(memory: Memory, user: str) -> Figures:
+def measure_preferences(memory: Memory, user: str, *, with_reply: bool) -> Figures:
     """Add each preference as a conversation of one line, and return whether a request that needs it finds it."""
     for number, (preference, _) in enumerate(TURNS["preferences"]):
-        memory.conversation(f"preference-{number}", user=user).add("user", preference)
+        talk = memory.conversation(f"preference-{number}", user=user)
+        talk.add("user", preference)
+        if with_reply:
+            talk.add("assistant", _REPLIES[number % len(_REPLIES)])
     wait_for_vectors(memory, user)
     figures: Figures = defaultdict(list)
     for preference, request in TURNS["preferences"]:

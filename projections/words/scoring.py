@@ -199,7 +199,8 @@ class TermIndex:
 
     def list_texts(self, codes: Codes) -> list[NDArray[Any]]:
         """Return for each result of `terms` the places of the texts that have this term. Not for a copy of `keep`."""
-        lists, start = [[_NOWHERE] * len(codes)], 0
+        lists: list[list[NDArray[Any]]] = [[_NOWHERE] * len(codes)]
+        start = 0
         for part in self._parts:
             lists.append([places + start for places in part.list_texts(codes >> TEXT_BITS)])
             start += part.many
