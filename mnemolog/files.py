@@ -11,8 +11,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from filelock import lock_descriptor, unlock_descriptor
-
 WINDOWS = sys.platform == "win32"
 _POLL = 0.02
 _open_locks: set[FileLock] = set()
@@ -32,6 +30,8 @@ class FileLock:
 
     def acquire(self, timeout: float = 0) -> bool:
         """Take the lock; return False if somebody else still has it after `timeout` seconds. Raises OSError."""
+        from filelock import lock_descriptor  # it loads asyncio, which a guest that finds its holder can do without
+
         if self._descriptor is not None:
             return False
         deadline = time.monotonic() + timeout
@@ -49,6 +49,8 @@ class FileLock:
     def release(self) -> None:
         """Release the lock, if this object has it."""
         if self._descriptor is not None:
+            from filelock import unlock_descriptor
+
             with suppress(OSError):  # closing unlocks too, only later on Windows
                 unlock_descriptor(self._descriptor)
             self._close()

@@ -34,6 +34,8 @@ _COMMANDS = {
     "import": "import chats and memories from ChatGPT, Claude, Mem0, CSV, Markdown and others",
     "learn": "have a language model turn unread conversations into memories",
     "mcp": "give an agent its memory as tools, over standard input and output",
+    "hooks": "give Claude Code or Codex a memory of each project",
+    "hook": "answer one event of a coding agent; `mnemolog hooks install` sets this up",
     "console": "print a link that opens the console in a browser, once",
     "serve": "run the server: everything in one process, or a gateway of the distributed runtime",
     "people": "all data of one person: show, export, hold, erase",

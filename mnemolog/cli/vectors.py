@@ -82,6 +82,7 @@ def _drop_in_folder(folder: Folder) -> int:
 
 async def _open_current_index(settings: Settings, folder: Folder, stack: AsyncExitStack) -> Index | None:
     """Return the current index, if no server has it open and the settings name its model."""
+    folder.dismiss_lingering()
     held = identity_in(folder.vectors)
     if held is None:
         return None

@@ -1,10 +1,34 @@
 """The entry point of `mnemolog` and `python -m mnemolog.runtime.cli`. The commands are in `mnemolog.cli`."""
 
-import sys
+from __future__ import annotations
 
-from mnemolog.cli.main import main, parser
+import sys
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import argparse
 
 __all__ = ["main", "parser"]
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run one command and return its exit code. A hook does not load the command line, as an agent waits for it."""
+    if arguments is None and sys.argv[1:2] == ["hook"] and {"-h", "--help"}.isdisjoint(sys.argv):
+        from mnemolog.runtime.hooks.command import run_hook
+
+        run_hook(sys.argv[2:])
+    from mnemolog.cli.main import main as run_command
+
+    return run_command(arguments)
+
+
+def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
+    """Return the parser of the whole command line, or, given arguments, with the options of their command only."""
+    from mnemolog.cli.main import parser as build_parser
+
+    return build_parser(arguments)
+
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -26,6 +26,7 @@ from mnemolog.runtime.process.clock import EARLIEST, check_clock_against_log, no
 from mnemolog.runtime.process.file_system import detect_host_share_type, detect_network_type
 from mnemolog.runtime.process.full_disk import has_room
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.sharing.lingering import dismiss_lingering
 from mnemolog.workers.log.sqlite import SqliteLog, connect, connect_frozen, corruption_error
 from mnemolog.workers.usage.sqlite import SqliteUsage
 
@@ -134,6 +135,11 @@ class Folder:
     def has_database(self) -> bool:
         """Return whether the SQLite file exists, and is not empty."""
         return self.database.is_file() and self.database.stat().st_size > 0
+
+    def dismiss_lingering(self) -> None:
+        """End a holder that only lingers, and has the vector index open."""
+        with suppress(OSError):
+            dismiss_lingering(FileLock(self.sequencing_lock))
 
     def is_frozen(self) -> bool:
         """Return whether the folder is closed and cannot be written: its disk is full or read-only.
@@ -254,13 +260,21 @@ class SequencingLock:
         self._lock = FileLock(folder.path / name)
         self._holder = holder
 
-    def acquire(self) -> bool:
-        """Take the lock; return False if another process has it. Raises Unavailable if the folder cannot be written."""
+    def acquire(self, name: str = "") -> bool:
+        """Take the lock; return False if another process has it. Raises Unavailable if the folder cannot be written.
+
+        Messages call this process by its `name`, or else by that of its program.
+        """
         with self._folder.translate_errors():
             if not self._lock.acquire():
                 return False
-            self._lock.write_note(f"process {os.getpid()} ({Path(sys.argv[0]).name or 'python'})")
+            self._lock.write_note(f"process {os.getpid()} ({name or Path(sys.argv[0]).name or 'python'})")
         return True
+
+    def claim(self) -> bool:
+        """Do the same, but first end a holder that only lingers."""
+        with self._folder.translate_errors():
+            return self.acquire() or dismiss_lingering(self._lock, self.acquire)
 
     def holder(self) -> str:
         """Return a description of the process that has the lock, or had it last."""
@@ -279,7 +293,7 @@ class SequencingLock:
 
     def __enter__(self) -> Self:
         """Take the lock. Raises FolderInUse, or Unavailable if the folder cannot be written."""
-        if not self.acquire():
+        if not self.claim():
             raise self.explain()
         return self
 

@@ -90,6 +90,11 @@ class Recall(UseCases):
         memories = sorted((hit for answer, _ in answers for hit in answer.hits), key=attrgetter("score"), reverse=True)
         messages = sorted((hit for _, answer in answers for hit in answer.hits), key=attrgetter("score"), reverse=True)
         pinned, pinned_unread = await self._read_pinned(scopes, question)
+        messages = [*await self._read_previous(scopes[0], request), *messages]
+        if excluded := {(item.id, item.version) for item in request.exclude}:
+            pinned = [row for row in pinned if (row["id"], get_version(row)) not in excluded]
+            memories = [hit for hit in memories if (hit.memory["id"], get_version(hit.memory)) not in excluded]
+            messages = [hit for hit in messages if (hit.message["id"], 1) not in excluded]
         corrections = await find_corrections(self.ports, ctx.tenant, [hit.message for hit in messages])
 
         scores = {hit.memory["id"]: hit.score for hit in memories}
@@ -138,6 +143,20 @@ class Recall(UseCases):
             if len(page) == GIVEN_LIMIT:
                 unread += max(await self.ports.queries.count_memories(scope.tenant, wanted) - GIVEN_LIMIT, 0)
         return rows, unread
+
+    async def _read_previous(self, scope: Scope, request: ContextRequest) -> list[RankedMessage]:
+        """Return the end of the newest conversation but the ongoing one, newest first, ranked above any hit."""
+        if not request.previous or "messages" not in request.include:
+            return []
+        owner = Filter(scope.agent, scope.invoker)
+        spans = await self.ports.queries.list_conversations(scope.tenant, owner, 2, None)
+        name = next((span.first["group"] for span in spans if span.first["group"] != request.conversation), None)
+        if name is None:
+            return []
+        rows = await self.ports.queries.latest_messages(scope.tenant, replace(owner, group=name), _EARLIER_MESSAGES)
+        speeches = [(row, extract_speech(row)) for row in reversed(rows) if not row.get("withdrawn")]
+        last = [RankedMessage({**row, "content": speech}, math.inf) for row, speech in speeches if speech]
+        return last[: request.previous]
 
     def _record(self, ctx: Context, scope: Scope, query: str, found: int) -> None:
         self.ports.record_usage(ctx, "search", found, agent=scope.agent, invoker=scope.invoker, query=query)

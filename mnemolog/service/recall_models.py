@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
+from mnemolog.domain.aggregates.message import Given
 from mnemolog.domain.values.schema import Instant
 from mnemolog.service.conversation_models import Message, Role
 from mnemolog.service.memory_models import Where
@@ -14,6 +15,8 @@ from mnemolog.service.paging import DEFAULT_LIMIT, MAX_LIMIT, Cursor, Limit
 from mnemolog.service.recall_times import Now
 
 _MOST_AGENTS = 8
+_MOST_EXCLUDED = 1_000
+_MOST_PREVIOUS = 20
 
 Kind = Literal["memory", "message"]
 Status = Literal["unchanged", "changed", "retired", "withdrawn", "erased"]
@@ -52,6 +55,9 @@ class ContextOptions(RecallOptions):
         "messages",
     ]
     also: Annotated[list[Identifier], Field(max_length=_MOST_AGENTS)] = []
+    exclude: Annotated[list[Given], Field(max_length=_MOST_EXCLUDED)] = Field(
+        default=[], description="what the model has been given already, and need not get again"
+    )
 
 
 class ContextRequest(ContextOptions):
@@ -64,6 +70,9 @@ class ContextRequest(ContextOptions):
     query: Text
     conversation: Identifier | None = None
     skip_last: Annotated[int, Field(ge=0, le=MAX_LIMIT)] = 10
+    previous: Annotated[int, Field(ge=0, le=_MOST_PREVIOUS)] = Field(
+        default=0, description="so many last messages of the agent's newest other conversation, whatever the query"
+    )
 
 
 class AnswerQuery(RequestModel):

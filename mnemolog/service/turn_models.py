@@ -10,6 +10,7 @@ from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
 from mnemolog.domain.values.schema import Json
 from mnemolog.service.conversation_models import ConversationName, Message, Role
 from mnemolog.service.models import Identifier, ResultModel, Text
+from mnemolog.service.paging import MAX_LIMIT
 from mnemolog.service.recall_models import ContextOptions, TurnContext
 
 _MOST_RECENT = 200
@@ -23,6 +24,9 @@ class TurnStart(ContextOptions, ConversationName):
 
     question: Text | Annotated[list[Any], Field(min_length=1)]
     recent: Annotated[int, Field(ge=0, le=_MOST_RECENT)] = 10
+    skip_last: Annotated[int, Field(ge=0, le=MAX_LIMIT)] = Field(
+        default=0, description="so many last messages stay out of the context, if the model has more than `recent`"
+    )
     speaker: Identifier | None = None
     title: Identifier | None = None
     metadata: Json | None = None

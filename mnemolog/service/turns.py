@@ -29,9 +29,10 @@ class Turns(UseCases):
         """Store a question, and return the messages for a model: the context, the recent messages, the question."""
         new = _make_message(request, {"role": "user", "content": request.question, "title": request.title})
         options = {name: getattr(request, name) for name in ContextOptions.model_fields}
+        skip_last = max(request.recent, request.skip_last)
         # The context comes first, so a refused option stores nothing, and no search waits for the question's vector.
         context = await Recall(self.ports).context(
-            ctx, ContextRequest(query=new.text, conversation=request.name, skip_last=request.recent, **options)
+            ctx, ContextRequest(query=new.text, conversation=request.name, skip_last=skip_last, **options)
         )
         question = await self._append(ctx, request, new)
         messages = [PromptMessage(role="system", content=context.text)] if context.text else []

@@ -10,6 +10,7 @@ from typing import Any
 
 from mnemolog.client.importer.items import Account, Chat, ExportedMemory, ExportedMessage, Item, Skipped
 from mnemolog.client.importer.times import parse_time
+from mnemolog.domain.masking import mask_secrets
 
 Fields = Mapping[str, Any]
 ROLE_FIELDS = ("role", "sender", "author", "from", "speaker")
@@ -139,6 +140,16 @@ def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], sourc
         find_name(about, *USER_FIELDS),
         source.find_time(about, (*TIME_FIELDS, "update_time", "updated_at")),
     )
+
+
+def build_transcript(about: Fields, parsed: Sequence[ExportedMessage | Skipped], source: Source) -> Iterator[Item]:
+    """Yield the conversation of a coding agent, with its secrets masked as the hooks mask them."""
+    for item in build_chat(about, parsed, source):
+        if isinstance(item, Chat):
+            messages = [replace(message, text=mask_secrets(message.text)) for message in item.messages]
+            yield replace(item, messages=messages, title=item.title and mask_secrets(item.title), transcript=True)
+        else:
+            yield item
 
 
 def assign_account(items: Iterable[Item], account_id: str, source: Source) -> Iterator[Item]:

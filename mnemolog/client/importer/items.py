@@ -41,6 +41,8 @@ class Chat:
     - "id": the name is its id, and these are all its messages.
     - "excerpt": the name is its id, and earlier messages may have come in another file.
     - "guess": the name is made of a title or a file's name, and another conversation may have it, too.
+
+    Hooks may have stored a `transcript`, the chat of a coding agent, while it went on.
     """
 
     name: str
@@ -50,6 +52,7 @@ class Chat:
     user: str = ""
     created: str | None = None
     account: Account | None = None
+    transcript: bool = False
 
 
 @dataclass(frozen=True, slots=True)

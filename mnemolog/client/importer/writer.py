@@ -4,6 +4,7 @@
    export's is stored beside it as `name/2`.
 2. A memory is known by its key. It follows the export until somebody corrects or retires it here.
 3. A note that its file no longer has is retired, and so is a memory that has expired in the export.
+4. A transcript that hooks have stored is completed where they have put it, under its project.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from itertools import pairwise
 from typing import Any
 
 from mnemolog.client.errors import Conflict, Invalid, NotFound
@@ -20,7 +22,9 @@ from mnemolog.client.importer.items import ORIGIN, Chat, ExportedMemory, Exporte
 from mnemolog.client.importer.owners import Owners
 from mnemolog.client.models import Entry, Message
 from mnemolog.client.synchronous import Memory
+from mnemolog.domain.coding_agents import PROJECT_PREFIX, prepare_text
 from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.masking import mask_secrets
 from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
 from mnemolog.domain.values.schema import NAME_LIMIT
 
@@ -127,6 +131,7 @@ class _Writer:
         self._notes: set[tuple[str, str, str]] = set()
         self._origins: set[tuple[str, str, str]] = set()
         self._superseded: list[Entry] = []
+        self._projects: dict[str, dict[str, str]] = {}
         self.report = ImportReport()
 
     @property
@@ -140,7 +145,11 @@ class _Writer:
         self.report.messages += len(chat.messages)
         place = f"conversation {chat.name[:100]!r}"
         try:
-            name, new = self._choose_conversation(chat, agent)
+            if project := self._find_project(chat):
+                name, new = chat.name, self._find_unhooked(chat, project, agent)
+                agent = project
+            else:
+                name, new = self._choose_conversation(chat, agent)
         except Invalid as error:
             self.report.add_problem(f"{place}: {error}")
             return
@@ -151,6 +160,33 @@ class _Writer:
             [(f"{place}, message {index + 1}", rows[index]) for index in new],
             lambda memory, batch: memory.conversation(name, user=chat.user, agent=agent).add_many(batch),
         )
+
+    def _find_project(self, chat: Chat) -> str | None:
+        """Return the agent under which hooks have stored a chat, if they have."""
+        if not chat.transcript or self._memory is None:
+            return None
+        if chat.user not in self._projects:
+            stored = self._memory.conversations(user=chat.user)
+            self._projects[chat.user] = {
+                talk.name: talk.agent for talk in stored if talk.agent.startswith(PROJECT_PREFIX)
+            }
+        return self._projects[chat.user].get(chat.name)
+
+    def _find_unhooked(self, chat: Chat, project: str, agent: str) -> list[int]:
+        """Return the places of the messages that neither hooks have stored, nor an import before them."""
+        hooked, imported = (
+            self._memory.conversation(chat.name, user=chat.user, agent=owner).messages() if self._memory else []
+            for owner in (project, agent)
+        )
+        # A hook knows neither the times of the transcript, nor how it lays out the parts of a message.
+        messages = [ExportedMessage(message.role, _normalize_text(message.text), None) for message in chat.messages]
+        lacking = [
+            _find_new([replace(old, text=_normalize_text(old.text)) for old in stored], Chat("", messages, "excerpt"))
+            for stored in (hooked, imported)
+        ]
+        # Nor does a hook get what the assistant says between its tools, which would now come after the answer.
+        remarks = {n for n, pair in enumerate(pairwise(messages)) if pair[0].role == pair[1].role == "assistant"}
+        return sorted(set(lacking[0] or ()).intersection(lacking[1] or ()) - remarks)
 
     def _choose_conversation(self, chat: Chat, agent: str) -> tuple[str, Sequence[int]]:
         """Return the conversation that a chat continues or begins, and the places of the messages that it lacks."""
@@ -331,8 +367,15 @@ def _build_rows(chat: Chat) -> Iterator[Row]:
         yield {name: value for name, value in (row | {"created": time}).items() if value}
 
 
+def _normalize_text(text: str) -> str:
+    return "".join(prepare_text(text).split())
+
+
 def _find_new(stored: Sequence[Message], chat: Chat) -> list[int] | None:
     """Return the places of the messages that are not stored yet, or None if the stored ones are another chat."""
+    if chat.transcript:  # Earlier releases have imported it with its secrets.
+        stored = [replace(message, text=mask_secrets(message.text)) for message in stored]
+        chat = replace(chat, messages=[replace(message, raw=mask_secrets(message.raw)) for message in chat.messages])
     numbers = _match_messages(stored, chat.messages)
     present = {message.number for message in stored}
     new: list[int] = []

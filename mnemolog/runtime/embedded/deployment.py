@@ -91,6 +91,8 @@ class DataFolder:
         if self._settings.data.is_dir() and Folder(self._settings.data).is_frozen():
             message = "the vector index cannot be opened on a full or read-only disk"
             raise Unavailable(message)
+        if self._settings.data.is_dir():
+            Folder(self._settings.data).dismiss_lingering()
         return EdgeDump(self._settings.data / "vectors")
 
     def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:

@@ -19,7 +19,7 @@ async def open_views(folder: Folder) -> SqliteStore:
         outdated = has_other_version(database)
     lock = SequencingLock(folder)
     try:
-        if outdated and not lock.acquire():
+        if outdated and not lock.claim():
             message = f"another version of mnemolog is using {folder.path}: stop it, or run this command with that one"
             raise Unavailable(message)
         if outdated:

@@ -36,6 +36,7 @@ from mnemolog.runtime.repair.replay import replay_commands
 from mnemolog.runtime.repair.salvage import TABLES, Salvage
 from mnemolog.runtime.settings.kept import KEPT_FILE, apply_kept, read_kept
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.sharing.lingering import dismiss_lingering
 
 _DATABASE = "mnemolog.db"
 _FILE_BYTES = {"token.key": 32, "tenant.sha256": 64}
@@ -92,7 +93,7 @@ def repair_folder(settings: Settings, target: Path, on_progress: OnProgress) -> 
 def _lock_out_writers(source: Path) -> Iterator[None]:
     lock = FileLock(source / "sequencing.lock", create=False)
     with suppress(FileNotFoundError):
-        if not lock.acquire():
+        if not (lock.acquire() or dismiss_lingering(lock, lock.acquire)):
             message = f"{source} is in use; stop {lock.read_note() or 'the process that has it open'}, then repair it"
             raise FolderInUse(message)
     try:

@@ -42,6 +42,7 @@ _LEAST = {
     "embed_dimensions": 0,
     "extract_piece": 1_000,
     "learn_after": 0,
+    "linger": 0,
     "learn_tokens": 0,
     "token_seconds": 1,
     "command_days": 1,

@@ -35,7 +35,7 @@ def read_program_settings(arguments: Mapping[str, Any]) -> dict[str, Any]:
     from mnemolog.runtime.settings.loading import NamedSettings, check_settings, read_arguments
     from mnemolog.runtime.settings.settings import OF_EMBEDDING, OF_FOLDER, OF_PROGRAM
 
-    usable = OF_EMBEDDING | OF_FOLDER | OF_PROGRAM
+    usable = OF_EMBEDDING | OF_FOLDER | OF_PROGRAM | {"linger"}
     if isinstance(arguments, NamedSettings):  # a command has read all sources already
         return {name: value for name, value in arguments.items() if name in usable}
     given = read_arguments(arguments, usable)

@@ -86,6 +86,10 @@ class Settings:
     embed_dimensions: Annotated[int, "the length of the vectors to ask that endpoint for; 0 leaves it to the model"] = 0
     embed_query_prefix: Annotated[str, "what that endpoint's model wants before a query, such as `query: `"] = ""
     embed_text_prefix: Annotated[str, "what that endpoint's model wants before a stored text, such as `passage: `"] = ""
+    linger: Annotated[
+        float,
+        "idle seconds for which a process stays to hold a folder for later ones; if unset, hooks take 300",
+    ] = 0.0
     never: Annotated[bool, "allow lifecycle strategies with the trigger `never`"] = False
     command_days: Annotated[int, "days for which a data folder keeps decided commands"] = 7
     command_hours: Annotated[

@@ -10,6 +10,7 @@ and repeats its call with the same idempotency key.
     idle        a program's standing request for idle learning
     command_guest, publishing, command_calls
                 the operator's commands as guests, and what they send
-    helper      a holder in a child process, for programs that cannot be one
+    helper      a holder in a child process, for programs that cannot be one, or that want one to stay
+    lingering   when a holder that stays ends, and how it is made to give way
     protocol    the channel's messages; `listener` and `guest` are its two ends
 """

@@ -33,7 +33,7 @@ class CommandGuest:
         """Open the folder, and create it if necessary. Raises FolderInUse, Unavailable, Corrupt."""
         self._path = settings.data
         self._encode = Signatory(settings).encode
-        as_holder = replace(settings, data=settings.data.resolve(), model="", extract_url="")
+        as_holder = replace(settings, data=settings.data.resolve(), model="", extract_url="", linger=0)
         self._lease = FolderLease(as_holder, Caller({"usage": settings.usage}, actor=OPERATOR), _PATIENCE_SECONDS)
 
     def __enter__(self) -> Self:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from mnemolog.domain.values.errors import FolderInUse
 from mnemolog.files import FileLock
+from mnemolog.runtime.sharing.lingering import dismiss_lingering
 from mnemolog.runtime.sharing.protocol import (
     ADDRESS,
     CHANNEL,
@@ -30,6 +31,8 @@ from mnemolog.runtime.sharing.protocol import (
 LONGEST_SILENCE = 15.0
 """Seconds without a heartbeat after which a holder counts as suspended."""
 LEAST_PATIENCE = 3.0
+ANY_MODEL = "*"
+"""The model of a guest that searches with whichever its holder has."""
 _POLL = 0.05
 
 
@@ -131,7 +134,7 @@ class Guest:
         header, _ = connection.receive()
         if header["version"] != get_version():
             reason = f"runs mnemolog {header['version']}, not {get_version()}: restart both with one version"
-            raise self._explain(reason)
+            raise self._refuse_holder(reason)
         greeting = Greeting(**header)
         if self._model is None:  # the operator's commands work beside any holder
             return
@@ -142,13 +145,17 @@ class Guest:
             reason = "has asked to be alone (exclusive=True): close the memory there"
         elif self._exclusive and greeting.reserved_for is None:
             reason = "shares it, so this memory cannot be alone (exclusive=True): close the other one"
-        elif not _is_same_model(greeting.model, self._model):
+        elif self._model != ANY_MODEL and not _is_same_model(greeting.model, self._model):
             reason = f"uses the embedding model {greeting.model}, not {self._model}: give both the same MNEMOLOG_MODEL"
         elif self._endpoint and greeting.endpoint != self._endpoint:
             reason = "embeds texts elsewhere, or in another form: give both the same MNEMOLOG_EMBED_* settings"
         else:
             return
-        raise self._explain(reason)
+        raise self._refuse_holder(reason)
+
+    def _refuse_holder(self, reason: str) -> Exception:
+        """Return the error for a holder that cannot serve this guest. One that only lingers is ended instead."""
+        return HolderGone() if dismiss_lingering(self.lock) else self._explain(reason)
 
 
 def _make_call(connection: Connection, call: Call) -> Reply:

@@ -1,4 +1,4 @@
-"""A child process that holds a folder for a program that cannot, and ends with it.
+"""A child process that holds a folder for a program that cannot, and ends with it; or that lingers after it.
 
 The parent writes the settings as one line, and keeps the pipe open. The child answers with one line: null, or an error.
 """
@@ -16,19 +16,22 @@ from pathlib import Path
 
 from mnemolog.domain.values.errors import Corrupt, MnemologError, Unavailable
 from mnemolog.runtime.settings.settings import Settings
+from mnemolog.runtime.sharing.lingering import LINGERING, wait_while_wanted
+from mnemolog.runtime.sharing.protocol import ADDRESS, CHANNEL
 
 
 class HelperProcess:
     """The parent's side."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, lingers: bool = False) -> None:
         """Start the process. Raises OSError."""
         self._process = subprocess.Popen(  # noqa: S603 -- our own module
             [sys.executable, "-P", "-m", __name__],
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, sys.path))},
+            stderr=subprocess.DEVNULL if lingers else None,  # whoever reads the parent's would wait for its end
+            env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
             start_new_session=True,  # Ctrl-C is for the program, which may still use its memory then
         )
 
@@ -54,6 +57,12 @@ class HelperProcess:
         """Wait until the process has ended."""
         self._process.wait()
 
+    def leave_running(self) -> None:
+        """Let the process go on by itself. A parent that outlives it is left no zombie."""
+        self.stop()
+        with suppress(RuntimeError):  # Python is ending
+            threading.Thread(target=self.join, name="mnemolog-lingering", daemon=True).start()
+
 
 def main() -> None:
     """Hold the folder, unless another process has been faster."""
@@ -61,27 +70,49 @@ def main() -> None:
 
     request = json.loads(sys.stdin.readline())
     settings = Settings(**{**request["settings"], "data": Path(request["settings"]["data"])})
+    if settings.linger:
+        _leave_working_folder(settings)
     try:
         folder = Folder(settings.data)
-        if not (lock := SequencingLock(folder)).acquire():
+        if not (lock := SequencingLock(folder)).acquire(LINGERING if settings.linger else ""):
             _report(None)
             return
         from mnemolog.runtime.sharing.holder import HolderThread
 
         holder = HolderThread(settings, folder, lock, request["reserved_for"])
         holder.start()
-        holder.dispatcher.result()
+        dispatcher = holder.dispatcher.result()
     except MnemologError as error:
         _report({"message": str(error), "corrupt": isinstance(error, Corrupt)})
         return
+    if not _has_channel(settings.data):
+        _report({"message": f"the data folder {settings.data} cannot be written; check its owner and free space"})
+        return
 
-    def stop_with_parent() -> None:
-        sys.stdin.read()
+    def stop_when_unwanted() -> None:
+        if settings.linger:
+            wait_while_wanted(
+                settings.data, lambda: folder.is_removed() or dispatcher.measure_idle_seconds() >= settings.linger
+            )
+        else:
+            sys.stdin.read()
         holder.stop()
 
-    threading.Thread(target=stop_with_parent, daemon=True).start()
+    threading.Thread(target=stop_when_unwanted, daemon=True).start()
     _report(None)
     holder.join()
+
+
+def _has_channel(folder: Path) -> bool:
+    address = folder / CHANNEL / ADDRESS
+    return address.exists() and address.stat().st_size > 0
+
+
+def _leave_working_folder(settings: Settings) -> None:
+    """Keep no disk busy that the person wants to unmount, unless the settings name something there."""
+    paths = [settings.models, settings.model if Path(settings.model).is_dir() else ""]
+    if all(Path(path).is_absolute() for path in paths if path):
+        os.chdir(settings.data.anchor)
 
 
 def _report(error: dict[str, object] | None) -> None:

@@ -78,6 +78,8 @@ class Dispatcher:
         """The tasks that closing does not wait for."""
         self._programs: dict[str, Program] = {}
         self._stack = ExitStack()
+        self._calls_in_flight = 0
+        self._answered_at = time.monotonic()
 
     async def __aenter__(self) -> Self:
         self._loop = asyncio.get_running_loop()
@@ -114,8 +116,18 @@ class Dispatcher:
             self._loop.call_soon_threadsafe(self._begin, call, pending)
         return pending
 
+    def measure_idle_seconds(self) -> float:
+        """Return how long no call has been in flight, from any thread."""
+        return 0.0 if self._calls_in_flight else time.monotonic() - self._answered_at
+
+    def _end_call(self, _: object) -> None:
+        self._answered_at = time.monotonic()
+        self._calls_in_flight -= 1
+
     def _begin(self, call: Call, pending: Future[Reply]) -> None:
         task = asyncio.create_task(self._answer_call(call))
+        self._calls_in_flight += 1
+        task.add_done_callback(self._end_call)
         tasks = self._endless if _ends_with_caller(call) else self._tasks
         tasks.add(task)
         task.add_done_callback(tasks.discard)

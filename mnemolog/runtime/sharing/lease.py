@@ -5,6 +5,7 @@
 3. A command holds a folder without an embedding model, and so makes way as soon as a program or a server comes.
 4. Three kinds of process cannot run the service, and start a helper instead: one whose threads are greenlets, one that
    is ending, and a fork of a holder, which has copies of SQLite's and the model's state without their threads.
+5. With the setting `linger`, a program starts a helper in any case, and leaves it running for the next program.
 """
 
 from __future__ import annotations
@@ -57,6 +58,7 @@ _AT_ONCE = 16
 _FINALIZER_WAIT = 3.0
 _YIELD_SECONDS = 1.0
 """How long a command that has made way for a program leaves the folder to it."""
+_STARTING_LOCK = "starting.lock"
 _CLOSED = "this memory has been closed; open it again"
 
 
@@ -73,7 +75,8 @@ def open_for_program(path: Path | None, caller: Caller, patience: float, *, excl
     """Open a folder for a program. Without a `path` it is a temporary one, which ends with the lease."""
     data = (path.expanduser() if path else Path(tempfile.mkdtemp(prefix="mnemolog-"))).resolve()
     embedding = {name: value for name, value in caller.named.items() if name in OF_EMBEDDING}
-    settings = Settings(data=data, no_auth=True, tenant_rate=0, usage="off", **embedding)
+    linger = caller.named.get("linger", 0) if path and not exclusive else 0
+    settings = Settings(data=data, no_auth=True, tenant_rate=0, usage="off", linger=linger, **embedding)
     return FolderLease(settings, caller, patience, exclusive=exclusive, temporary=path is None)
 
 
@@ -354,11 +357,31 @@ class _SharedFolder:
             time.sleep(_YIELD_SECONDS)
             return
         reserved_for = os.getpid() if self._exclusive else None
-        if _process.needs_helper or not inspect.isbuiltin(_thread.start_new_thread):  # gevent has replaced it
+        if self._settings.linger and not self._is_frozen():
+            self._start_lingering()
+        elif _process.needs_helper or not inspect.isbuiltin(_thread.start_new_thread):  # gevent has replaced it
             self._helper = HelperProcess()
             self._helper.open(self._settings, reserved_for)
         else:
             self._hold_here(self._settings, reserved_for)
+
+    def _is_frozen(self) -> bool:
+        from mnemolog.runtime.data_folder import Folder
+
+        return Folder(self._settings.data).is_frozen()
+
+    def _start_lingering(self) -> None:
+        """Start a holder that outlives this process, unless another program is doing so."""
+        starting = FileLock(self._settings.data / _STARTING_LOCK)
+        try:
+            if starting.acquire() and not self._guest.lock.is_locked():
+                helper = HelperProcess(lingers=True)
+                try:
+                    helper.open(self._settings, None)
+                finally:
+                    helper.leave_running()
+        finally:
+            starting.release()
 
     def _hold_here(self, settings: Settings, reserved_for: int | None) -> None:
         from mnemolog.runtime.data_folder import Folder, SequencingLock

@@ -12,7 +12,6 @@ from __future__ import annotations
 import hmac
 import json
 import os
-import secrets
 import socket
 import struct
 import sys
@@ -100,7 +99,7 @@ class Connection:
 
     def authenticate(self, secret: bytes, *, as_holder: bool) -> None:
         """Exchange proofs. Each covers its sender's side, so it cannot be sent back as the answer."""
-        own = secrets.token_bytes(_PROOF_BYTES)
+        own = os.urandom(_PROOF_BYTES)
         self.socket.sendall(own)
         other = self._read(_PROOF_BYTES)
         self.socket.sendall(hmac.digest(secret, bytes([as_holder]) + own + other, "sha256"))

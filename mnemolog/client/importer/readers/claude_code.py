@@ -15,7 +15,7 @@ from mnemolog.client.importer.fields import (
     Source,
     as_dict,
     as_list,
-    build_chat,
+    build_transcript,
     extract_text,
     find_name,
     parse_message,
@@ -53,7 +53,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
             sessions.setdefault(find_name(row, "sessionId"), []).append(row)
     title = next((find_name(row, field) for field in _TITLES for row in reversed(rows) if field in row), "")
     for name, steps in sessions.items():
-        yield from build_chat({"id": name, "title": title}, list(_parse_current(steps, source)), source)
+        yield from build_transcript({"id": name, "title": title}, list(_parse_current(steps, source)), source)
 
 
 def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[ExportedMessage | Skipped]:

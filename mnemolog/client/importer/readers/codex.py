@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
-from mnemolog.client.importer.fields import Fields, Source, as_dict, build_chat, extract_text, find_name
+from mnemolog.client.importer.fields import Fields, Source, as_dict, build_transcript, extract_text, find_name
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
 _EVENT_ROLES = {
@@ -52,7 +52,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
             _roll_back(messages, payload.get("num_turns"))
         elif is_speech and (text := _extract_speech(payload, role)):
             messages.append(ExportedMessage(role, text, source.find_time(row)))
-    yield from build_chat({"id": about.get("id"), "timestamp": about.get("timestamp")}, messages, source)
+    yield from build_transcript({"id": about.get("id"), "timestamp": about.get("timestamp")}, messages, source)
 
 
 def _find_payload(record: Fields) -> Fields:

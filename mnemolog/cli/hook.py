@@ -1,0 +1,28 @@
+"""`mnemolog hook`, for the help. The entry point runs this command without loading the command line."""
+
+from __future__ import annotations
+
+import argparse
+
+from mnemolog.runtime.hooks.command import add_hook_options, run_hook
+from mnemolog.runtime.settings.settings import Settings
+
+_OPTIONS = ("data", "to", "tenant", "user", "agent", "timeout")
+
+
+def add_hook(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog hook`."""
+    add_hook_options(parser)
+    parser.set_defaults(run=run)
+
+
+def run(_: Settings, options: argparse.Namespace) -> int:
+    """Answer the event on standard input, and end the process."""
+    run_hook(list_arguments(options))
+
+
+def list_arguments(options: argparse.Namespace) -> list[str]:
+    """Return the arguments that give a hook these options."""
+    values = {name: str(getattr(options, name)) for name in _OPTIONS if getattr(options, name)}
+    pairs = ([f"--{name}={value}"] if value[0] == "-" else [f"--{name}", value] for name, value in values.items())
+    return [word for pair in pairs for word in pair]

@@ -1,0 +1,18 @@
+"""What the hooks of coding agents and the import of their transcripts agree on, so that nothing is stored twice."""
+
+from __future__ import annotations
+
+from mnemolog.domain.masking import mask_secrets
+
+PROJECT_PREFIX = "project:"
+"""How the names of the agents begin under which hooks store conversations."""
+_LONGEST_CHARACTERS = 100_000
+
+
+def prepare_text(text: str) -> str:
+    """Return a prompt or an answer as a hook stores it: masked, and without the middle of a very long one."""
+    text = mask_secrets(text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")).strip()
+    if len(text) <= _LONGEST_CHARACTERS:
+        return text
+    end = _LONGEST_CHARACTERS // 2 - 10
+    return f"{text[:end]}\n[…]\n{text[-end:]}"
