@@ -27,10 +27,14 @@ nav:
   - mnemolog: index.md
   - Start:
       - A chat that remembers: tutorial.md
+      - Concepts: concepts.md
       - Python client: client.md
       - curl and TypeScript: http.md
       - MCP and frameworks: integrations.md
       - SDKs of SAP and DataRobot: sdks.md
+      - A web application: web-application.md
+      - Testing your program: testing.md
+      - Coming from mem0 or chromadb: coming-from.md
       - Examples: examples.md
   - Guides:
       - Recall: recall.md
