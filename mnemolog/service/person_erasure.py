@@ -220,7 +220,8 @@ class ErasablePeople:
         things = [*note.things, *records.list_things(ctx.tenant)]
         async for late in self.backlogs.find_records(note):
             left.merge(await self._hide_late(ctx, late))
-            counts |= Counter(late.count())
+            records.merge(late)
+            counts |= Counter(records.count())
             things += late.list_things(ctx.tenant)
         if left:
             return Progress(counts, left)

@@ -17,6 +17,7 @@ from mnemolog.domain.values.topics import TOPICS
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.recall.message_vectors import cut_for_model
 from mnemolog.runtime.operator import envelope_of
+from mnemolog.workers.inbox.offsets import wait_forwarded
 from tests import wishes
 from tests.erasure import judge
 from tests.erasure.sites import TENANT, FolderSite, KafkaSite, ServerSite
@@ -197,6 +198,7 @@ def test_guarantee_7_a_receipt_holds_only_when_no_topic_has_the_person(own_kafka
     event = {"specversion": "1.0", "id": "1", "source": "test", "type": record.headers["ce_type"]}
     event |= {"tenant": TENANT, "actor": "agent/test", "data": json.loads(record.value)}
     site.send("memory.inbox", ann.name, json.dumps(event).encode(), {}, 1)
+    asyncio.run(wait_forwarded(site.cluster, 90))  # Otherwise, the erasure might end after its answer.
     erased = site.forget("http", ann.name, "key")
     assert erased["erased"]["agents"] == 5, "with the one that used the inbox"
 

@@ -93,7 +93,7 @@ def test_views_in_redis_are_rebuilt_beside_the_live_ones(
 async def _change_rows(deployment: Deployment) -> None:
     """Change every row of the live version by hand, past all our code."""
     client = connect(deployment.redis.url)
-    keys = [key async for key in client.scan_iter(match=f"{deployment.app}:2:*}}:r:*")]
+    keys = [key async for key in client.scan_iter(match=f"{deployment.app}:v*:2:*}}:r:*")]
     assert keys
     for key in keys:
         await client.set(key, forged(await client.get(key), changed=1))
