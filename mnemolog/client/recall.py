@@ -13,6 +13,8 @@ from mnemolog.client.models import Entry, Given, Json, Message, Page
 from mnemolog.client.requests import PAGE, ClientRequest, Name, format_name, make_request
 from mnemolog.domain.speech import MEDIA_PLACEHOLDERS
 
+MOST_GIVEN = 100
+"""How many memories and messages an answer may name in `given`."""
 _QUERY_END = 5_000
 """Characters that the server reads at each end of a query."""
 

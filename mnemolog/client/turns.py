@@ -11,6 +11,9 @@ from mnemolog.client.models import Json, Message
 from mnemolog.client.recall import Context
 from mnemolog.client.requests import ClientRequest, make_request, set_key
 
+MOST_RECENT = 200
+"""How many earlier messages a turn may have."""
+
 
 class ModelMessage(Protocol):
     """A message object of a model's SDK, such as OpenAI's."""
@@ -101,13 +104,20 @@ def begin(question: Content, idempotency_key: str | None, **arguments: Any) -> C
     return set_key(request, idempotency_key)
 
 
-def finish(turn: BegunTurn, answer: Answer, **arguments: Any) -> ClientRequest[Message]:
+def finish(turn: BegunTurn, reply: Answer, **arguments: Any) -> ClientRequest[Message]:
     """Finish a turn."""
-    reply = recall.dump_object(answer)
+    return answer(turn.question.id, reply, turn.context, turn.idempotency_key, **arguments)
+
+
+def answer(
+    question_id: str, reply: Answer, sources: recall.Sources, idempotency_key: str | None, **arguments: Any
+) -> ClientRequest[Message]:
+    """Finish a turn of which only ids were kept."""
+    reply = recall.dump_object(reply)
     reply = recall.prepare_messages([reply], None)[0] if isinstance(reply, Mapping) else recall.prepare_content(reply)
-    given = recall.list_sources(turn.context)
-    request = make_request("turns.finish", models.message, id=turn.question.id, answer=reply, given=given, **arguments)
-    return set_key(request, turn.idempotency_key)
+    given = recall.list_sources(sources)
+    request = make_request("turns.finish", models.message, id=question_id, answer=reply, given=given, **arguments)
+    return set_key(request, idempotency_key)
 
 
 def _list_values(turn: BegunTurn) -> tuple[Any, ...]:

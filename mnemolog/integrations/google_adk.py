@@ -17,6 +17,7 @@ import uuid
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import starmap
 from typing import Any
 
 from google.adk.events import Event
@@ -25,8 +26,9 @@ from google.adk.memory.memory_entry import MemoryEntry
 from google.adk.sessions import Session
 from google.genai import types
 
-from mnemolog.client import AsyncMemory, Conflict, Entry, Hit, Invalid, NotFound
+from mnemolog.client import AsyncMemory, Conflict, ContextItem, Entry, Hit, Invalid, NotFound
 from mnemolog.client.requests import LONGEST_QUERY
+from mnemolog.integrations._recall import recall_messages
 from mnemolog.integrations._shared import (
     find_by_id,
     find_by_key,
@@ -49,8 +51,11 @@ class MnemologMemoryService(BaseMemoryService):
         token: str | None = None,
         agent: str | None = None,
         retire: bool = False,
+        chats: bool = False,
     ) -> None:
         """`agent` keeps the memories; its default is the app's name. With `retire`, deleted ones can be restored.
+
+        With `chats`, a search also finds messages of the conversations between the person and this agent.
 
         `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
@@ -58,6 +63,7 @@ class MnemologMemoryService(BaseMemoryService):
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
         self._agent, self._retire = agent, retire
+        self._chats = chats
 
     async def add_session_to_memory(self, session: Session) -> None:
         """Store the new events of a session. Erase those that a rewind has taken back."""
@@ -119,8 +125,10 @@ class MnemologMemoryService(BaseMemoryService):
         """Search memories, best first. A search for nothing finds nothing: a model may ask for it."""
         if not query.strip():
             return SearchMemoryResponse()
-        hits = await self._memory.search(query[:LONGEST_QUERY], user=user_id, agent=self._agent or app_name)
-        return SearchMemoryResponse(memories=[_to_memory_entry(hit) for hit in hits])
+        agent = self._agent or app_name
+        hits = await self._memory.search(query[:LONGEST_QUERY], user=user_id, agent=agent)
+        messages = await recall_messages(self._memory, query, user_id, agent) if self._chats else []
+        return SearchMemoryResponse(memories=[*map(_to_memory_entry, hits), *starmap(_message_to_entry, messages)])
 
     async def delete_memory(self, *, app_name: str, user_id: str, memory_id: str | None = None) -> None:
         """Erase a memory of this user, if there is one with this id."""
@@ -197,6 +205,16 @@ def _parse_past_time(timestamp: str | None) -> str | None:
         if 0 <= time.timestamp() <= datetime.now(UTC).timestamp():
             return time.isoformat()
     return None
+
+
+def _message_to_entry(message: ContextItem, text: str) -> MemoryEntry:
+    return MemoryEntry(
+        id=message.id,
+        content=types.Content(role="user" if message.role == "user" else "model", parts=[types.Part(text=text)]),
+        author=message.name or message.role,
+        timestamp=message.created.isoformat(),
+        custom_metadata={"conversation": message.conversation},
+    )
 
 
 def _to_memory_entry(hit: Hit) -> MemoryEntry:

@@ -4,33 +4,48 @@
     from mnemolog.integrations.openai_agents import MnemologSession
 
     session = MnemologSession("ticket-4711", user="ann")
-    result = await Runner.run(agent, "Where is my order?", session=session)
+    result = await Runner.run(agent, "Where is my order?", session=session, run_config=session.recall())
 
 1. An item is returned exactly as it was given, including unknown fields.
 2. The items of one call are stored once, even if a response was lost. If some are refused, the others are taken back.
 3. A session is a normal conversation: `Memory.conversation` shows its texts, and `Memory.forget` erases it.
 4. What an undo has withdrawn is left out.
+5. `recall` adds the context to the instructions of each model call, so it never becomes an item.
 """
 
 from __future__ import annotations
 
+import inspect
 import json
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
+from dataclasses import dataclass, field, replace
+from typing import Any, Unpack
 
+from agents import RunConfig
 from agents.memory.session import await_session_mutation
 from agents.memory.session_settings import SessionSettings, coerce_session_settings, resolve_session_limit
+from agents.run_config import CallModelData, ModelInputData
 
 from mnemolog.client import AsyncMemory, Invalid, Message, MnemologError, NotFound
-from mnemolog.client.requests import MOST_AT_ONCE
+from mnemolog.client.requests import MOST_AT_ONCE, PAGE
+from mnemolog.integrations._recall import ContextOptions, check_options, join_instructions, merge_given
 from mnemolog.integrations._shared import NotJson, fit_text, measure_json, repair_text
 
 Item = dict[str, Any]
 _ROLES = {"user": "user", "assistant": "assistant", "system": "system", "developer": "system"}
 _FORMAT = "openai-agents"
 _REQUEST_BYTES = 3 << 20
+
+
+@dataclass(slots=True)
+class _Recalled:
+    """What the model calls of a run were given. The SDK stores the question before or after the first of them."""
+
+    question: str
+    given: list[dict[str, Any]] = field(default_factory=list)
+    is_answered: bool = False
 
 
 class MnemologSession:
@@ -56,6 +71,33 @@ class MnemologSession:
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
         self._talk = self._memory.conversation(session_id, user=user, agent=agent)
+        self._recalled: _Recalled | None = None
+
+    def recall(self, run_config: RunConfig | None = None, **options: Unpack[ContextOptions]) -> RunConfig:
+        """Return the `run_config` that gives a run the person's memories and earlier chats.
+
+        The run's answers are stored with what they were given. Pass your own `run_config` to keep its settings and its
+        filter. `options`, such as `budget`, are those of `Memory.context`.
+        """
+        check_options(options)
+        config = run_config or RunConfig()
+
+        async def add_context(call: CallModelData[Any]) -> ModelInputData:
+            own_filter = config.call_model_input_filter
+            filtered = own_filter(call) if own_filter else call.model_data
+            request = await filtered if inspect.isawaitable(filtered) else filtered
+            if (question := _find_question(request.input)) is None:
+                return request
+            context = await self._talk.context(question, skip_last=min(len(request.input), PAGE), **options)
+            recalled = self._recalled = self._recalled or _Recalled(question)
+            if recalled.is_answered and request.input[-1].get("role") == "user":  # The next question is not stored yet.
+                recalled = self._recalled = _Recalled(question)
+            recalled.given = merge_given(recalled.given, context.items)
+            if not context.text:
+                return request
+            return replace(request, instructions=join_instructions(request.instructions, context.text))
+
+        return replace(config, call_model_input_filter=add_context)
 
     async def get_items(self, limit: int | None = None) -> list[Any]:
         """Return the last `limit` items, oldest first. Without a limit here or in the settings, return all."""
@@ -73,7 +115,7 @@ class MnemologSession:
 
     async def add_items(self, items: list[Any]) -> None:
         """Add any number of items. Raises Invalid for one above 1 MiB, or with values that JSON does not support."""
-        await await_session_mutation(self._add([_to_message(item) for item in items]))
+        await await_session_mutation(self._add(self._attach_given([_to_message(item) for item in items])))
 
     async def pop_item(self) -> Any | None:
         """Remove the last item and return it; None if there is none."""
@@ -87,6 +129,18 @@ class MnemologSession:
         """Close the memory, unless the caller provided it."""
         if self._own:
             await self._memory.close()
+
+    def _attach_given(self, messages: list[Item]) -> list[Item]:
+        """Record what the assistant's items were given. A new question ends the run before."""
+        start = max((place + 1 for place, message in enumerate(messages) if message["role"] == "user"), default=0)
+        recalled = self._recalled
+        if recalled and start and (recalled.is_answered or recalled.question != messages[start - 1]["text"]):
+            recalled = self._recalled = None
+        for message in messages[start:]:
+            if recalled and message["role"] == "assistant":
+                message["given"] = recalled.given
+                recalled.is_answered = True
+        return messages
 
     async def _add(self, messages: list[Item]) -> None:
         added: list[Message] = []
@@ -111,6 +165,12 @@ class MnemologSession:
     async def _clear(self) -> None:
         with suppress(NotFound):
             await self._talk.delete()
+
+
+def _find_question(items: list[Any]) -> str | None:
+    """Return the text of the person's last item, as it is stored."""
+    questions = (item for item in reversed(items) if isinstance(item, dict) and item.get("role") == "user")
+    return next((text for item in questions if (text := repair_text(_describe(item))).strip()), None)
 
 
 def _drop_withdrawn(messages: list[Message]) -> list[Message]:
@@ -161,8 +221,8 @@ def _to_message(item: Item) -> Item:
 
 def _describe(item: Item) -> str:
     """Return what an item says, without ids, images and encrypted reasoning, which would only disturb searches."""
-    for field in ("content", "output", "summary"):
-        if text := _join_texts(item.get(field)) or _join_texts(item.get(field), "refusal"):
+    for name in ("content", "output", "summary"):
+        if text := _join_texts(item.get(name)) or _join_texts(item.get(name), "refusal"):
             return text
     return f"{item['name']}({item.get('arguments', '')})" if "name" in item else f"[{item.get('type', 'message')}]"
 

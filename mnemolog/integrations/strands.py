@@ -15,6 +15,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+from itertools import chain, zip_longest
 from typing import Any
 
 from strands import tool
@@ -23,6 +24,7 @@ from strands.types.tools import AgentTool
 
 from mnemolog.client import AsyncMemory, Entry, Invalid
 from mnemolog.client.requests import LONGEST_QUERY
+from mnemolog.integrations._recall import recall_messages
 from mnemolog.integrations._shared import MAX_HITS, find_by_id, find_by_key, remove_entry, repair_text, to_json_values
 
 _HITS = 10
@@ -46,9 +48,11 @@ class MnemologMemoryStore(MemoryStore):
         writable: bool = True,
         extraction: Any = None,
         retire: bool = False,
+        chats: bool = False,
     ) -> None:
         """`user` is the person whom the memories are about. With `retire`, what the agent deletes can be restored.
 
+        With `chats`, a search also finds messages of the conversations between the person and this agent.
         The arguments from `name` to `extraction` are those of Strands' stores.
 
         `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
@@ -63,6 +67,7 @@ class MnemologMemoryStore(MemoryStore):
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
         self._user, self._agent, self._retire = user, agent, retire
+        self._chats = chats
 
     async def search(self, query: str, options: SearchOptions | None = None) -> list[MemoryEntry]:
         """Search memories, best first. Their metadata contains id and score. Raises Invalid."""
@@ -72,7 +77,18 @@ class MnemologMemoryStore(MemoryStore):
             return []
         limit = min(limit or self.max_search_results or _HITS, MAX_HITS)  # a model chooses it
         hits = await self._memory.search(query[:LONGEST_QUERY], user=self._user, agent=self._agent, limit=limit)
-        return [MemoryEntry(hit.text, metadata={**hit.metadata, "id": hit.id, "score": hit.score}) for hit in hits]
+        entries = [MemoryEntry(hit.text, metadata={**hit.metadata, "id": hit.id, "score": hit.score}) for hit in hits]
+        if not self._chats:
+            return entries
+        messages = [
+            MemoryEntry(
+                f"{item.name or item.role} said on {item.created.date()}: {text}",
+                metadata={"conversation": item.conversation},
+            )
+            for item, text in await recall_messages(self._memory, query, self._user, self._agent)
+        ]
+        # The two kinds take turns, as their scores cannot be compared.
+        return [entry for entry in chain(*zip_longest(entries, messages)) if entry is not None][:limit]
 
     async def add(self, content: str, metadata: dict[str, Any] | None = None) -> Entry:
         """Store a text. If it exists already, only given metadata is replaced: a correction stays. Raises Invalid."""

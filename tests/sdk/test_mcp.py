@@ -62,7 +62,7 @@ async def refused(client: Client, tool: str, **arguments: Any) -> str:
 async def story(client: Client) -> None:
     """Use each tool."""
     tools = {tool.name: tool for tool in (await client.list_tools()).tools}
-    assert len(tools.keys() - {"search_messages"}) == 6
+    assert len(tools.keys() - {"search_messages", "context"}) == 6
     assert all(tool.annotations and tool.annotations.open_world_hint is False for tool in tools.values())
     assert not {"user", "agent", "tenant"} & {
         name for tool in tools.values() for name in tool.input_schema["properties"]

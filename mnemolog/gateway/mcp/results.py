@@ -92,6 +92,12 @@ class FoundMessages(BaseModel):
     missing: int
 
 
+class Recalled(BaseModel):
+    """Memories and earlier messages as one text, which is empty if nothing fits."""
+
+    text: str
+
+
 class Listed(BaseModel):
     """Memories, oldest first. `next` is set if there are more."""
 

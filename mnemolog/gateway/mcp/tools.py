@@ -25,6 +25,7 @@ from mnemolog.client.requests import ClientRequest
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.gateway.mcp.arguments import CarefulServer
 from mnemolog.gateway.mcp.results import (
+    MAX_BYTES,
     MAX_ITEMS,
     Deleted,
     Found,
@@ -35,13 +36,14 @@ from mnemolog.gateway.mcp.results import (
     KeptMemory,
     Listed,
     MemoryVersion,
+    Recalled,
     fit_results,
 )
 from mnemolog.version import read_version
 
 _INSTRUCTIONS = """\
 This is your memory of the person you work for; it outlives this conversation.
-Search it before you answer what may depend on earlier conversations, preferences or decisions.
+Call `context` before you answer what may depend on earlier conversations, preferences or decisions.
 Add what will still matter next time, one fact a memory, and update what has changed instead of adding it again."""
 _RETIRES = "Retire a memory: it is no longer found, but can be restored for a while."
 _READS = ToolAnnotations(read_only_hint=True, destructive_hint=False, idempotent_hint=True, open_world_hint=False)
@@ -137,6 +139,20 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
         caller = find_caller(ctx)
         entry = await caller.send(requests.add(text, metadata, key=_parse_optional(key), pinned=pinned, **caller.owner))
         return fit_results(KeptMemory, [entry])[0]
+
+    @made.tool(title="Recall", annotations=_READS)
+    async def context(
+        ctx: Context[Any, Any],
+        query: Annotated[str, Field(min_length=1, description="The person's request, in their words")],
+        budget: Annotated[int, Field(ge=1, le=8_000, description="The most tokens"), _default_if_empty(1_000)] = 1_000,
+    ) -> Recalled:
+        """Get all that matters for a request in one call: pinned and fitting memories, and earlier conversations."""
+        caller = find_caller(ctx)
+        while True:
+            recalled = Recalled(text=(await caller.send(recall.get_context(query, budget=budget, **caller.owner))).text)
+            if len(recalled.model_dump_json(indent=2).encode()) <= MAX_BYTES:
+                return recalled
+            budget //= 2  # A cut could part an outdated line from its correction.
 
     @made.tool(title="Search memories", annotations=_READS)
     async def search_memories(

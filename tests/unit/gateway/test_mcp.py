@@ -182,3 +182,18 @@ def test_conversations_are_searched_for_the_connected_person_only(tmp_path):
 
     (hit,) = asyncio.run(search()).structured_content["messages"]
     assert (hit["text"], hit["conversation"]) == ("tea for ann", "chat")
+
+
+def test_the_context_has_the_connected_persons_chats_and_pinned_memories(tmp_path):
+    async def recall():
+        async with AsyncMemory(tmp_path, model="hashing") as memory:
+            for user in ("ann", "bob"):
+                await memory.conversation("chat", user=user).add("user", f"The favourite tea is {user}-blend.")
+                await memory.add(f"{user} is allergic to nuts.", user=user, pinned=True)
+            async with Client(tools.server(lambda _: tools.Connection(memory, "ann", "assistant"))) as client:
+                return await client.call_tool("context", {"query": "Which is the favourite tea?", "budget": None})
+
+    text = asyncio.run(recall()).structured_content["text"]
+    assert "ann-blend" in text
+    assert "ann is allergic" in text
+    assert "bob" not in text

@@ -13,7 +13,8 @@ import pytest
 
 pytest.importorskip("agents", reason="pip install '.[openai-agents]'")
 
-from agents import SQLiteSession
+from agents import Agent, RunConfig, Runner, SQLiteSession, function_tool
+from agents.testing import ScriptedModel, assistant_message, function_call
 
 from mnemolog.client import Invalid, Memory
 from mnemolog.integrations.openai_agents import MnemologSession
@@ -139,3 +140,36 @@ def test_what_an_undo_has_withdrawn_reaches_no_model(session: MnemologSession, t
     for limit in (None, 1):
         assert asyncio.run(session.get_items(limit)) == ITEMS[:1]
     assert [asyncio.run(session.pop_item()) for _ in range(2)] == [ITEMS[0], None]
+
+
+@pytest.mark.parametrize("streamed", [False, True])
+def test_recall_gives_a_run_the_earlier_chats_and_records_them(session, tmp_path, streamed):
+    fact, question = "My parcel goes to the office in Oslo.", "Which office does my parcel go to?"
+    steps = [[function_call("track", {}, call_id="c")], *([assistant_message(text, item_id=text)] for text in "ABC")]
+    model = ScriptedModel(steps)
+    tool = function_tool(lambda: "in transit", name_override="track")
+    agent = Agent(name="Support", instructions="Be brief.", model=model, tools=[tool])
+    plain = RunConfig(tracing_disabled=True)
+
+    async def run(text, config):
+        if not streamed:
+            await Runner.run(agent, text, session=session, run_config=config)
+            return
+        async for _ in Runner.run_streamed(agent, text, session=session, run_config=config).stream_events():
+            pass
+
+    with Memory(tmp_path / "data") as memory:
+        told = memory.conversation("earlier", user="ann").add("user", fact)
+        asyncio.run(run(question, session.recall(plain)))
+        asyncio.run(run(question, session.recall(plain, include=["memories"])))
+        asyncio.run(run(question, plain))
+        assert [fact in call.system_instructions for call in model.calls] == [True, True, False, False]
+        assert all(call.system_instructions.startswith("Be brief.") for call in model.calls)
+        assert not any(question in call.system_instructions for call in model.calls)
+        assert [answer.text for answer in memory.answers(told.id)] == ["track({})", "A"]
+        assert [message.given for message in memory.conversation("ticket/4711", user="ann").messages(3)] == [
+            [],
+            None,
+            None,
+        ]
+    assert "Oslo" not in repr(asyncio.run(session.get_items()))

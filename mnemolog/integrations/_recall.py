@@ -1,0 +1,56 @@
+"""What the adapters share that bring earlier chats into a prompt."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import date, datetime
+from typing import Any, TypedDict
+
+from mnemolog.client import AsyncMemory, ContextItem
+from mnemolog.client.recall import MOST_GIVEN, Included
+from mnemolog.client.requests import Name
+
+
+class ContextOptions(TypedDict, total=False):
+    """The options of `Memory.context`."""
+
+    budget: int
+    prefer_user: bool
+    threshold: float | None
+    where: Mapping[str, Any] | None
+    since: str | date | None
+    until: str | date | None
+    include: Sequence[Included] | None
+    also: Sequence[Name] | None
+    now: datetime | str | None
+
+
+def check_options(options: ContextOptions) -> ContextOptions:
+    """Return the options. Raises TypeError for a misspelled one now, instead of in the middle of a run."""
+    if unknown := options.keys() - ContextOptions.__optional_keys__:
+        message = f"there is no option {min(unknown)!r}; there are {', '.join(ContextOptions.__annotations__)}"
+        raise TypeError(message)
+    return options
+
+
+def merge_given(earlier: Iterable[Mapping[str, Any]], items: Iterable[ContextItem]) -> list[dict[str, Any]]:
+    """Return the ids and versions of all that the model calls of one run were given, the latest if it is too much."""
+    pairs = [*((source["id"], source["version"]) for source in earlier), *((item.id, item.version) for item in items)]
+    return [{"id": identifier, "version": version} for identifier, version in dict.fromkeys(pairs)][-MOST_GIVEN:]
+
+
+def join_instructions(instructions: str | None, context: str) -> str:
+    """Put the context last, so that a provider can cache the instructions before it."""
+    return "\n\n".join(filter(None, [instructions, context]))
+
+
+async def recall_messages(memory: AsyncMemory, query: str, user: str, agent: str) -> list[tuple[ContextItem, str]]:
+    """Return the messages that a context would have, each with its text. An outdated text carries its correction."""
+    items = (await memory.context(query, user=user, agent=agent, include=["messages"])).items
+    texts = {item.id: item.text for item in items}
+
+    def mark_outdated(item: ContextItem) -> str:
+        corrections = "; ".join(texts[identifier] for identifier in item.corrected_by if identifier in texts)
+        return f"{item.text} [since changed{f': {corrections}' if corrections else ''}]" if item.outdated else item.text
+
+    return [(item, mark_outdated(item)) for item in items if item.kind == "message"]

@@ -1,0 +1,139 @@
+"""LangChain's agents with the middleware, judged by the requests that a scripted model receives."""
+
+import asyncio
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+pytest.importorskip("langchain", reason="pip install '.[langchain]'")
+
+from langchain.agents import create_agent
+from langchain.agents.middleware import HumanInTheLoopMiddleware, PIIMiddleware
+from langchain_core.language_models import BaseChatModel
+from langchain_core.messages import AIMessage
+from langchain_core.outputs import ChatGeneration, ChatResult
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.types import Command
+
+from mnemolog import Memory
+from mnemolog.integrations.langchain import MnemologMiddleware
+
+pytestmark = pytest.mark.unit
+FACT = "My parcel goes to the office in Oslo."
+QUESTION = "Which office does my parcel go to?"
+
+
+class ScriptedModel(BaseChatModel):
+    replies: list[Any]
+    requests: list[Any] = []
+
+    @property
+    def _llm_type(self):
+        return "scripted"
+
+    def bind_tools(self, *_tools, **_options):
+        return self
+
+    def _generate(self, messages, *_others, **_options):
+        self.requests.append(messages)
+        reply = self.replies.pop(0)
+        reply = reply() if callable(reply) else reply
+        return ChatResult(generations=[ChatGeneration(message=AIMessage(reply) if isinstance(reply, str) else reply)])
+
+
+def track() -> str:
+    """Track the parcel."""
+    return "in transit"
+
+
+def call_track():
+    return AIMessage("", tool_calls=[{"name": "track", "args": {}, "id": "call"}])
+
+
+def ask(agent, text, thread, **options):
+    return agent.invoke({"messages": [("user", text)]}, {"configurable": {"thread_id": thread}}, **options)
+
+
+def list_texts(memory, thread, user="ann"):
+    return [message.text for message in memory.conversation(thread, user=user).messages()]
+
+
+@pytest.fixture
+def memory(tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setenv("LANGSMITH_TRACING", "false")
+    with Memory(tmp_path) as opened:
+        yield opened
+
+
+@pytest.fixture
+def middleware(memory, tmp_path):
+    made = MnemologMiddleware(tmp_path, user="ann")
+    yield made
+    asyncio.run(made.close())
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_second_chat_is_given_the_first(memory, middleware, is_async):
+    model, saver = ScriptedModel(replies=["Noted.", call_track, "It is on its way."]), InMemorySaver()
+    agent = create_agent(model, [track], system_prompt="Be brief.", middleware=[middleware], checkpointer=saver)
+    for thread, text in (("one", FACT), ("two", QUESTION)):
+        arguments = {"messages": [("user", text)]}, {"configurable": {"thread_id": thread}}
+        result = asyncio.run(agent.ainvoke(*arguments)) if is_async else agent.invoke(*arguments)
+    assert set(result) == {"messages"}
+    assert model.requests[0][0].text == "Be brief."
+    for system, *_ in model.requests[1:]:
+        assert system.text.startswith("Be brief.")
+        assert FACT in system.text
+        assert QUESTION not in system.text
+    assert list_texts(memory, "two") == [QUESTION, "It is on its way."]
+    told = memory.conversation("one", user="ann").messages()[0]
+    assert [answer.text for answer in memory.answers(told.id)] == ["It is on its way."]
+    assert "Oslo" not in repr(list(saver.list({"configurable": {"thread_id": "two"}})))
+
+
+def test_one_agent_keeps_its_people_apart(memory, tmp_path):
+    @dataclass
+    class Caller:
+        name: str
+
+    model = ScriptedModel(replies=["Noted.", "No idea.", "Oslo."])
+    middleware = MnemologMiddleware(tmp_path, user=lambda runtime: runtime.context.name)
+    agent = create_agent(model, middleware=[middleware], context_schema=Caller)
+    for name, text in (("ann", FACT), ("bob", QUESTION), ("ann", QUESTION)):
+        agent.invoke({"messages": [("user", text)]}, context=Caller(name))
+    asyncio.run(middleware.close())
+    assert ["Oslo" in repr(request) for request in model.requests[1:]] == [False, True]
+    assert len(memory.conversations(user="ann")) == 2
+
+
+def test_an_interrupted_or_failed_run_stores_its_turn_once(memory, middleware):
+    model = ScriptedModel(replies=[lambda: 1 / 0, call_track, "Soon."])
+    approval = HumanInTheLoopMiddleware({"track": True})
+    agent = create_agent(model, [track], middleware=[middleware, approval], checkpointer=InMemorySaver())
+    config = {"configurable": {"thread_id": "one"}}
+    with pytest.raises(ZeroDivisionError):
+        ask(agent, QUESTION, "one")
+    assert "__interrupt__" in agent.invoke(None, config)
+    assert list_texts(memory, "one") == [QUESTION]
+    agent.invoke(Command(resume={"decisions": [{"type": "approve"}]}), config)
+    assert list_texts(memory, "one") == [QUESTION, "Soon."]
+
+
+def test_what_other_middleware_redacts_is_not_stored(memory, middleware):
+    model = ScriptedModel(replies=["I wrote to ann@example.com."])
+    agent = create_agent(model, middleware=[middleware, PIIMiddleware("email", apply_to_output=True)])
+    ask(agent, "Write to ann@example.com.", "one")
+    assert list_texts(memory, "one") == ["Write to [REDACTED_EMAIL].", "I wrote to [REDACTED_EMAIL]."]
+
+
+def test_an_answer_does_not_bring_back_a_person_who_was_erased_meanwhile(memory, middleware):
+    model = ScriptedModel(replies=[lambda: memory.forget(user="ann") and "Oslo, then."])
+    assert ask(create_agent(model, middleware=[middleware]), FACT, "one")["messages"][-1].text == "Oslo, then."
+    assert memory.people() == []
+
+
+def test_a_misspelled_option_is_refused_at_once(tmp_path):
+    with pytest.raises(TypeError, match="there are budget"):
+        MnemologMiddleware(tmp_path, user="ann", tokens=10)
