@@ -59,6 +59,7 @@ ROUTES: Mapping[str, Route] = {
         example={"text": "Ann prefers dark mode.", "user": "ann", "key": "display", "metadata": {"topic": "ui"}},
     ),
     "memories.page": Route("GET", "/memories", "memories_page", "List memories by time of creation"),
+    "memories.count": Route("GET", "/memories/count", "memories_count", "Count the memories that a list would have"),
     "memories.search": Route(
         "POST",
         "/memories/search",
@@ -221,6 +222,9 @@ ROUTES: Mapping[str, Route] = {
         "memories_answers",
         "List the messages whose writers were given a memory",
         errors=(404,),
+    ),
+    "conversations.get_message": Route(
+        "GET", "/messages/{id}", "conversations_read_message", "Show a message", errors=(404,)
     ),
     "answers.given": Route(
         "GET",

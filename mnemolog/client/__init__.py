@@ -54,7 +54,7 @@ from mnemolog.client.models import (
     SpokenIn,
     Version,
 )
-from mnemolog.client.recall import Context, ContextItem, MessageHit, MessageHits
+from mnemolog.client.recall import Context, ContextItem, GivenItem, GivenItems, MessageHit, MessageHits
 from mnemolog.client.retention import RetentionPolicy, RetentionPreview
 from mnemolog.client.synchronous import Conversation, Memory
 from mnemolog.client.turns import AsyncTurn, BegunTurn, Turn
@@ -80,6 +80,8 @@ __all__ = [
     "FolderInUse",
     "Forgotten",
     "Given",
+    "GivenItem",
+    "GivenItems",
     "Hit",
     "Hits",
     "Invalid",

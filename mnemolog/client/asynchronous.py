@@ -6,19 +6,20 @@ import asyncio
 import builtins
 import os
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from datetime import date, datetime
 from functools import partial
 from itertools import count
 from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
-from mnemolog.client import corrections, learning, recall, requests, turns
+from mnemolog.client import corrections, learning, personal_data, recall, requests, turns
 from mnemolog.client.corrections import AsyncApplier, AsyncErasurePlan, AsyncUndoPlan
 from mnemolog.client.errors import TooLarge
 from mnemolog.client.learning import Learned, LearningEstimate, Origin
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
-from mnemolog.client.recall import Context, MessageHits, Sources
+from mnemolog.client.recall import Context, GivenItems, MessageHits, Sources
 from mnemolog.client.requests import ClientRequest, Name
 from mnemolog.client.retention import Days, RetentionPolicy, RetentionPreview, get_policy, preview_policy, set_policy
 from mnemolog.client.transport import FolderOptions, Token, Verify, merge_settings, open_transport
@@ -172,6 +173,41 @@ class AsyncMemory:
             page = Page([*page, *more], more.next)
         return page
 
+    async def iterate(
+        self,
+        *,
+        user: Name | None = None,
+        agent: Name | None = None,
+        key: Name | None = None,
+        where: Mapping[str, Any] | None = None,
+        retired: bool = False,
+        pinned: bool | None = None,
+    ) -> AsyncIterator[Entry]:
+        """Yield all memories that `list` has in pages, oldest first. You may change or delete them meanwhile."""
+        request = partial(requests.page, where, user=user, agent=agent, key=key, retired=retired or None, pinned=pinned)
+        after = None
+        while True:
+            page = await self.send(request(limit=requests.PAGE, after=after))
+            for entry in page:
+                yield entry
+            if (after := page.next) is None:
+                return
+
+    async def count(
+        self,
+        *,
+        user: Name | None = None,
+        agent: Name | None = None,
+        key: Name | None = None,
+        where: Mapping[str, Any] | None = None,
+        retired: bool = False,
+        pinned: bool | None = None,
+    ) -> int:
+        """Return the number of memories that `iterate` would yield, without fetching them."""
+        return await self.send(
+            requests.count(where, user=user, agent=agent, key=key, retired=retired or None, pinned=pinned)
+        )
+
     async def update(
         self,
         id: Name,  # noqa: A002
@@ -250,14 +286,42 @@ class AsyncMemory:
         """Return the users about whom there is data, by name; with `prefix`, those whose names begin so."""
         return await self._read_all_pages(lambda after: requests.people(after, prefix))
 
-    async def forget(self, *, user: Name, idempotency_key: str | None = None) -> Forgotten:
+    async def export(self, *, user: Name) -> dict[str, Any]:
+        """Return all data about a person, of all agents and with earlier versions, as a dict for `json.dump`.
+
+        `mnemolog import` reads such a file. Raises NotFound if there is no data.
+        """
+        return await self.send(personal_data.export(user))
+
+    async def forget(self, *, user: Name, idempotency_key: str | None = None, receipt: bool = False) -> Forgotten:
         """Erase all data about a user, of all agents: memories, conversations, sessions, credentials.
 
         When this returns, the data is hidden, except for what others' legal holds keep: see `Forgotten.done`. In a
         folder it is gone from all files by the end of `close`. Raises NotFound if there is none. A call with the same
         `idempotency_key` returns the first erasure, and spares what is newer.
+
+        With `receipt`, the call waits for the erasure's end, up to `patience`, and the result has a signed `receipt`.
+        A token needs the right `auditor` for that; without it, the call raises NotAllowed and erases nothing.
         """
-        return await self.send(requests.forget(user, idempotency_key))
+        if receipt:
+            await self.send(personal_data.check_right_to_receipts())
+        forgotten = await self.send(requests.forget(user, idempotency_key))
+        if not (receipt and forgotten.done and forgotten.id):
+            return forgotten
+        deadline = time.monotonic() + self._patience
+        while await self.send(personal_data.is_erasure_open(forgotten.id)):
+            if time.monotonic() > deadline:
+                return forgotten
+            await asyncio.sleep(personal_data.POLL_SECONDS)
+        return replace(forgotten, receipt=await self.receipt(forgotten.id))
+
+    async def receipt(self, id: Name) -> dict[str, Any]:  # noqa: A002
+        """Return the signed proof of an erasure, by `Forgotten.id` or the id of a deleted memory or message.
+
+        `left` in the receipt counts what each place still has, and `mnemolog-verify receipt` checks it as a JSON file.
+        A token needs the right `auditor`. Raises NotAllowed, NotFound.
+        """
+        return await self.send(personal_data.get_receipt(id))
 
     # ---- retention ---------------------------------------------------------------------------------------------------
 
@@ -343,6 +407,14 @@ class AsyncMemory:
         filters = {"threshold": threshold, "where": where, "since": since, "until": until, "include": include}
         options = {"budget": budget, "prefer_user": prefer_user, "also": also, "now": now}
         return await self.send(recall.get_context(query, user=user, agent=agent, **options, **filters))
+
+    async def get_message(self, id: Name) -> Message:  # noqa: A002
+        """Return a message of any conversation by its id. Raises NotFound."""
+        return await self.send(requests.get_message(id))
+
+    async def given(self, message_id: Name) -> GivenItems:
+        """Return the memories and messages that an answer was given, with their texts then and now. Raises NotFound."""
+        return await self.send(recall.get_given(message_id))
 
     async def answers(self, id: Name) -> builtins.list[Message]:  # noqa: A002
         """Return the messages that were added with this memory, or message, in `given`. Raises NotFound."""

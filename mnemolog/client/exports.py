@@ -9,6 +9,7 @@ from typing import Any
 
 from mnemolog.client.importer.fields import Source
 from mnemolog.client.importer.items import Chat, ExportedMemory, ExportedMessage, Item, Problem, Record, Skipped
+from mnemolog.client.importer.person import ExportedPerson
 from mnemolog.client.importer.reading import read_records
 from mnemolog.domain.values.errors import Malformed
 
@@ -38,6 +39,9 @@ def collect_items(items: Iterable[Item]) -> ChatExport:
                 export.talks[name], export.chats[name] = item.messages, item
             case ExportedMemory():
                 export.memories.append(item)
+            case ExportedPerson():
+                message = "this is an export of mnemolog; read it with `mnemolog import` or `import_items`"
+                raise Malformed(message)
             case Skipped(count):
                 export.skipped += count
             case Problem(detail, summary):

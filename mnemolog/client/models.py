@@ -133,6 +133,7 @@ class Forgotten:
     the legal holds of the people in `held` keep what `left` counts, which stays readable until they are released.
     `similar` are other users whose names contain this one, such as `memories.ann`; they were not erased.
     Nor was what a speaker of this name said in other users' conversations: `spoke_in` names them, `left` counts them.
+    `receipt` is the signed proof, if it was asked for and the erasure is complete.
     """
 
     id: str | None
@@ -146,6 +147,7 @@ class Forgotten:
     held: tuple[str, ...] = ()
     similar: tuple[str, ...] = ()
     spoke_in: tuple[SpokenIn, ...] = ()
+    receipt: Json | None = field(default=None, hash=False, repr=False)
 
 
 class Page(list[T], Generic[T]):
@@ -155,6 +157,10 @@ class Page(list[T], Generic[T]):
         """`following` becomes `next`."""
         super().__init__(items)
         self.next = following
+
+    def __repr__(self) -> str:
+        items = super().__repr__()
+        return items if self.next is None else f"{items[:-1]}{', ' if self else ''}... more with after={self.next!r}]"
 
 
 class Hits(list[Hit]):

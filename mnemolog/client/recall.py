@@ -71,6 +71,39 @@ class Context:
         return self.text
 
 
+@dataclass(frozen=True, slots=True)
+class GivenItem(Given):
+    """A memory or a message that an answer was given; `kind` says which.
+
+    `text` is what it said then, and `current_text` what a memory says now. `status` is "unchanged", "changed",
+    "retired", "withdrawn" or "erased". An erased item has only its id and version. Beyond 8 MiB, texts are `truncated`.
+    """
+
+    status: str
+    kind: str | None = None
+    text: str | None = None
+    current_text: str | None = None
+    user: str | None = None
+    agent: str | None = None
+    conversation: str | None = None
+    truncated: bool = False
+
+
+class GivenItems(list[GivenItem]):
+    """What an answer was given.
+
+    If that was not `recorded`, the items are a guess: the memories that `query`, the question, would have found then.
+    """
+
+    def __init__(self, items: Iterable[GivenItem] = (), *, recorded: bool = True, query: str | None = None) -> None:
+        super().__init__(items)
+        self.recorded = recorded
+        self.query = query
+
+    def __repr__(self) -> str:
+        return super().__repr__() + ("" if self.recorded else " (not recorded; a guess)")
+
+
 Included = Literal["memories", "messages"]
 Sources = Context | Iterable[Entry | Message | Given | Mapping[str, Any]]
 """What the writer of an answer was given: a context, results of searches, or mappings of `id` and `version`."""
@@ -95,6 +128,11 @@ def prepare_context_options(options: Mapping[str, Any]) -> Json:
 def list_answers(identifier: Name, after: str | None) -> ClientRequest[Page[Message]]:
     """Return a page of the messages that were given a memory."""
     return make_request("answers.page", models.page(models.message), id=identifier, limit=PAGE, after=after)
+
+
+def get_given(message_id: Name) -> ClientRequest[GivenItems]:
+    """Return what an answer was given."""
+    return make_request("answers.given", _parse_given, id=message_id)
 
 
 def prepare_messages(messages: Sequence[Any], title: str | None) -> list[Mapping[str, Any]]:
@@ -173,6 +211,12 @@ def _shorten(query: object) -> object:
 def _parse_hits(body: Json) -> MessageHits:
     hits = (MessageHit(**models.parse_message_fields(one), score=one["score"]) for one in body["items"])
     return MessageHits(hits, body["missing"])
+
+
+def _parse_given(body: Json) -> GivenItems:
+    names = GivenItem.__dataclass_fields__.keys()
+    items = (GivenItem(**{name: item[name] for name in names & item.keys()}) for item in body["items"])
+    return GivenItems(items, recorded=body["source"] == "recorded", query=body["query"])
 
 
 def parse_context(body: Json) -> Context:

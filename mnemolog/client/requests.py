@@ -302,6 +302,11 @@ def page(where: Mapping[str, Any] | None, **asked: Any) -> ClientRequest[Page[En
     return make_request("memories.page", models.page(models.entry), where=where, **asked)
 
 
+def count(where: Mapping[str, Any] | None, **conditions: Any) -> ClientRequest[int]:
+    """Count memories."""
+    return make_request("memories.count", lambda body: int(body["count"]), where=where, **conditions)
+
+
 def update(
     identifier: Name,
     text: str | None,
@@ -387,6 +392,11 @@ def messages(name: Name, whose: Whose, **asked: Any) -> ClientRequest[Page[Messa
 def messages_after(name: Name, whose: Whose, after: str | None, **asked: Any) -> ClientRequest[Page[Message]]:
     """Return a page of a conversation's messages."""
     return messages(name, whose, limit=PAGE, after=after, **asked)
+
+
+def get_message(identifier: Name) -> ClientRequest[Message]:
+    """Return a message."""
+    return make_request("conversations.get_message", models.message, id=identifier)
 
 
 def end(name: Name, whose: Whose) -> ClientRequest[None]:

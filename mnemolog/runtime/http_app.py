@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from starlette.types import ASGIApp
 
+from mnemolog.domain.ports.audit import Receipts
 from mnemolog.domain.ports.queries import Commands
 from mnemolog.gateway.app import create_app
 from mnemolog.gateway.auth.rate_limit import Limits
@@ -14,7 +15,6 @@ from mnemolog.gateway.call import Gateway, RenderMetrics
 from mnemolog.runtime.bootstrap import Backend
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.console.links import Links
-from mnemolog.runtime.console.receipts import ErasureReceipts
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.tenants import choose_tenant
 from mnemolog.runtime.http_server import gateway_settings
@@ -33,7 +33,7 @@ def build_app(  # noqa: PLR0913 -- what only a server has
     commands: Commands,
     token_key: bytes,
     signatory: Signatory,
-    receipts: ErasureReceipts,
+    receipts: Receipts,
     metrics: RenderMetrics,
     integrity: ReadIntegrity | None = None,
 ) -> ASGIApp:

@@ -80,6 +80,11 @@ class Conversations(UseCases):
         self.ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
         return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
 
+    @use_case()
+    async def get_message(self, ctx: Context, request: MessageId) -> Message:
+        """Return a message."""
+        return Message.from_row(await self.get_row(ctx, request.id))
+
     @use_case(erases=True)
     async def delete(self, ctx: Context, request: ConversationName) -> None:
         """Erase a conversation and what was learned from it; a long one takes several commands."""

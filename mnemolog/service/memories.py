@@ -30,6 +30,8 @@ from mnemolog.service.memory_models import (
     Entries,
     Entry,
     EntryChange,
+    EntryCount,
+    EntryFilter,
     EntryId,
     EntryQuery,
     ExpectedEntry,
@@ -105,14 +107,18 @@ class Memories(UseCases):
     @use_case()
     async def page(self, ctx: Context, request: EntryQuery) -> Entries:
         """List memories by time of creation."""
-        user = ctx.principal.resolve_user(request.user)
-        where = parse_where(request.where)
-        wanted = Filter(
-            request.agent, user, key=request.key, where=where, retired=request.retired, pinned=request.pinned
-        )
+        wanted = _make_filter(ctx, request)
         rows, cursor = await read_page(self.ports.queries.memories, ctx.tenant, wanted, request.limit, request.after)
-        self.ports.record_usage(ctx, "list", len(rows), agent=request.agent, invoker=user)
+        self.ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
         return Entries(items=[Entry.from_row(self._mark_expired(row)) for row in rows], next=cursor)
+
+    @use_case()
+    async def count(self, ctx: Context, request: EntryFilter) -> EntryCount:
+        """Count the memories that all pages of a list would have."""
+        wanted = _make_filter(ctx, request)
+        count = await self.ports.queries.count_memories(ctx.tenant, wanted)
+        self.ports.record_usage(ctx, "count", count, agent=wanted.agent, invoker=wanted.invoker)
+        return EntryCount(count=count)
 
     @use_case()
     async def search(self, ctx: Context, request: SearchRequest) -> Hits:
@@ -238,6 +244,12 @@ class Memories(UseCases):
             return await self.ports.search.find_past(scope, question, self.ports.audits.open_past(scope, as_of))
         except InvalidQuestion as error:
             raise ServiceError(Reason.INVALID, str(error).replace("asOf", "as_of")) from None
+
+
+def _make_filter(ctx: Context, request: EntryFilter) -> Filter:
+    user = ctx.principal.resolve_user(request.user)
+    where = parse_where(request.where)
+    return Filter(request.agent, user, key=request.key, where=where, retired=request.retired, pinned=request.pinned)
 
 
 def _make_question(request: SearchRequest) -> SearchQuestion:

@@ -84,8 +84,8 @@ class EntryChange(ExpectedEntry):
         return self
 
 
-class EntryQuery(RequestModel):
-    """Which memories to list."""
+class EntryFilter(RequestModel):
+    """Which memories are meant."""
 
     user: User = None
     agent: AnyAgent = None
@@ -93,6 +93,11 @@ class EntryQuery(RequestModel):
     where: Where = None
     retired: bool = Field(default=False, description="retired memories instead of current ones")
     pinned: bool | None = Field(default=None, description="only memories that are pinned, or that are not")
+
+
+class EntryQuery(EntryFilter):
+    """Which memories to list."""
+
     limit: Limit = DEFAULT_LIMIT
     after: Cursor = None
 
@@ -165,6 +170,12 @@ class Entries(ResultModel):
 
     items: list[Entry]
     next: str | None
+
+
+class EntryCount(ResultModel):
+    """A number of memories."""
+
+    count: int
 
 
 class BatchProblem(ProblemDetails):

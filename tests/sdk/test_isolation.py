@@ -245,7 +245,8 @@ def _remembers(stranger: Party) -> set[tuple[str, str]]:
     talk = "/conversations/g/messages?agent=a&user=i"
     assert stranger.v1.get(talk).json()["items"] == []
     assert stranger.v1.get("/conversations?agent=a&user=i").json()["items"] == []
-    listed = {("GET", "/memories"), ("POST", "/memories/search"), ("GET", "/conversations")}
+    assert stranger.v1.get("/memories/count").json() == {"count": 0}
+    listed = {("GET", "/memories"), ("GET", "/memories/count"), ("POST", "/memories/search"), ("GET", "/conversations")}
     return {*listed, ("POST", "/memories"), ("POST", "/memories/batch")}
 
 

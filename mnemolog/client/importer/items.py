@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
+from mnemolog.client.importer.person import ExportedPerson
+
 ORIGIN = "origin"
 """Metadata of a note: a digest of its file's path. A note that this file no longer has is retired."""
 SkipCause = Literal["unseen", "deleted", "private", "subagent", "unknown role", "no text", "unknown form"]
@@ -98,4 +100,4 @@ class Record(NamedTuple):
     value: Any
 
 
-Item = Chat | ExportedMemory | Skipped | Problem
+Item = Chat | ExportedMemory | ExportedPerson | Skipped | Problem

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item
+from mnemolog.client.importer.person import ExportedPerson
 
 _WAITING_BYTES = 1 << 20
 _NAME_CHARACTERS = 100
@@ -33,7 +34,7 @@ class Owners:
         """Yield the items, each with its person, but not those of somebody else."""
         with tempfile.SpooledTemporaryFile(_WAITING_BYTES) as waiting:
             for item in items:
-                if not isinstance(item, Chat | ExportedMemory):
+                if not isinstance(item, Chat | ExportedMemory | ExportedPerson):
                     yield item
                     continue
                 owner = Account(item.user) if item.user else item.account or _NOBODY

@@ -24,6 +24,7 @@ from mnemolog.client.importer.fields import (
 from mnemolog.client.importer.files import NOTES, TABLES, ExportFile, find_files
 from mnemolog.client.importer.items import Chat, ExportedMemory, Item, Problem, Record, Skipped
 from mnemolog.client.importer.json_stream import JsonStream
+from mnemolog.client.importer.person import ExportedPerson
 from mnemolog.client.importer.readers import (
     FORMATS,
     Reader,
@@ -40,12 +41,13 @@ from mnemolog.client.importer.readers import (
     mem0,
     messages,
     open_webui,
+    own,
 )
 from mnemolog.client.importer.tables import read_table
 from mnemolog.domain import text_files
 from mnemolog.domain.values.errors import Malformed
 
-READERS: tuple[Reader, ...] = (chatgpt, claude, librechat, open_webui, messages, mem0, mcp_graph)
+READERS: tuple[Reader, ...] = (own, chatgpt, claude, librechat, open_webui, messages, mem0, mcp_graph)
 ROW_READERS: tuple[RowReader, ...] = (claude_code, messages)
 TRANSCRIPT_READERS: tuple[TranscriptReader, ...] = (codex, gemini_cli)
 _ALL_ROW_READERS = (*ROW_READERS, *TRANSCRIPT_READERS)
@@ -106,7 +108,7 @@ class _Tally:
         match item:
             case Chat():
                 self._kept.update(message.role for message in item.messages)
-            case ExportedMemory():
+            case ExportedMemory() | ExportedPerson():
                 self._kept["memory"] += 1
             case Skipped(cause="unknown role" | "no text" | "unknown form"):
                 self._lost[item.cause, item.role] += item.count

@@ -20,6 +20,8 @@ from typing import Any
 from mnemolog.client.errors import Conflict, Invalid, NotFound
 from mnemolog.client.importer.items import ORIGIN, Chat, ExportedMemory, ExportedMessage, Item, Problem, Skipped
 from mnemolog.client.importer.owners import Owners
+from mnemolog.client.importer.person import ExportedPerson
+from mnemolog.client.importer.person_writer import PersonWriter
 from mnemolog.client.models import Entry, Message
 from mnemolog.client.synchronous import Memory
 from mnemolog.domain.coding_agents import PROJECT_PREFIX, prepare_text
@@ -110,9 +112,12 @@ def import_items(
             report.add_skipped(item)
         elif isinstance(item, Chat):
             writer.add_chat(item, agent or AGENT)
+        elif isinstance(item, ExportedPerson):
+            writer.add_person(item, agent)
         else:
             writer.add_memory(replace(item, agent=agent or item.agent or AGENT))
     writer.flush_memories()
+    writer.finish_people()
     if read_whole:  # Otherwise a note that seems to be gone may only be unreadable.
         writer.retire_stale_notes()
     for problem in owners.list_problems():
@@ -132,6 +137,7 @@ class _Writer:
         self._origins: set[tuple[str, str, str]] = set()
         self._superseded: list[Entry] = []
         self._projects: dict[str, dict[str, str]] = {}
+        self._people: dict[str, PersonWriter] = {}
         self.report = ImportReport()
 
     @property
@@ -139,6 +145,19 @@ class _Writer:
         if callable(self._source):
             self._source = self._source()
         return self._source
+
+    def add_person(self, person: ExportedPerson, agent: str | None) -> None:
+        try:
+            if person.user not in self._people:
+                self._people[person.user] = PersonWriter(
+                    self._memory, person.user, self.report, self._choose_conversation, write=self._write
+                )
+            self._people[person.user].add(person, agent)
+        except Invalid as error:
+            self.report.add_problem(f"user {person.user[:100]!r}: {error}")
+
+    def finish_people(self) -> None:
+        self.report.notices += [notice for writer in self._people.values() for notice in writer.finish()][:MAX_LISTED]
 
     def add_chat(self, chat: Chat, agent: str) -> None:
         self.report.conversations += 1

@@ -13,6 +13,7 @@ from functools import cached_property, partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from mnemolog.domain.ports.audit import Receipts
 from mnemolog.domain.ports.storage import Log, Store
 from mnemolog.domain.ports.usage import UsageRecord
 from mnemolog.domain.values.errors import Unavailable
@@ -23,6 +24,7 @@ from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.deployment import DataFolder
 from mnemolog.runtime.embedded.frozen_log import FrozenLog
 from mnemolog.runtime.embedded.log_loop import LogLoop
+from mnemolog.runtime.embedded.receipts import LazyReceipts
 from mnemolog.runtime.embedded.scrubbing import is_quick, report_failure, scrub_vectors
 from mnemolog.runtime.embedded.self_check import SelfCheck
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation, WatchedSearch
@@ -41,7 +43,9 @@ from mnemolog.runtime.settings.kept import apply_kept
 from mnemolog.runtime.settings.nightly import NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import propose_each
+from mnemolog.service.erasure_records import ErasureRecords
 from mnemolog.service.learner import Learner
+from mnemolog.service.ports import ServerPorts
 from mnemolog.service.read_counter import Recorder
 
 if TYPE_CHECKING:
@@ -111,7 +115,9 @@ class Parts:
             ready=self._check_readiness,
             recorder=counted,
         )
-        self.services = build_services(self._backend)
+        services = build_services(self._backend)
+        erasures = ErasureRecords(core.store, 1, services.ports.people, LazyReceipts(self._make_receipts))
+        self.services = services.with_server(ServerPorts(erasures=erasures))
         self.interrupted = False
         """Set by Ctrl-C in a command: closing leaves unfinished erasures to the next opening."""
         self._stack = ExitStack()
@@ -246,29 +252,29 @@ class Parts:
     def app(self) -> ASGIApp:
         """The ASGI app. A program that opens a folder needs none, and so imports no web framework."""
         from mnemolog.gateway.middleware import MonitoringMiddleware
-        from mnemolog.runtime.console.receipts import ErasureReceipts
         from mnemolog.runtime.http_app import build_app
 
-        settings, where, token_key = self._backend.settings, self._backend.deployment, self._folder.token_key()
+        app = build_app(
+            self._backend,
+            self.services,
+            commands=self.core.commands,
+            token_key=self._folder.token_key(),
+            signatory=self._signatory,
+            receipts=LazyReceipts(self._make_receipts),
+            metrics=self._render_metrics,
+            integrity=self._checking.integrity,
+        )
+        return MonitoringMiddleware(app, self._watch)
+
+    def _make_receipts(self) -> Receipts:
+        from mnemolog.runtime.console.receipts import ErasureReceipts
 
         def hurry() -> None:
             if is_quick(self._folder):
                 self.finish_erasures()
 
-        receipts = ErasureReceipts(
-            where, self.core.store, self.index.loading, lambda: receipt_key(settings, token_key), hurry
-        )
-        app = build_app(
-            self._backend,
-            self.services,
-            commands=self.core.commands,
-            token_key=token_key,
-            signatory=self._signatory,
-            receipts=receipts,
-            metrics=self._render_metrics,
-            integrity=self._checking.integrity,
-        )
-        return MonitoringMiddleware(app, self._watch)
+        read_key = partial(receipt_key, self._backend.settings, self._folder.token_key())
+        return ErasureReceipts(self._backend.deployment, self.core.store, self.index.loading, read_key, hurry)
 
     async def _check_readiness(self) -> Mapping[str, str]:
         reasons = {"log": self.core.trouble} if self.core.trouble else {}

@@ -1,0 +1,42 @@
+"""The requests of both clients for a person's export, and for the receipt of an erasure."""
+
+from __future__ import annotations
+
+import logging
+from urllib.parse import quote
+
+from mnemolog.client import models
+from mnemolog.client.models import Json
+from mnemolog.client.requests import ClientRequest, Name, format_name, make_request
+
+POLL_SECONDS = 0.1
+
+
+def export(user: Name) -> ClientRequest[Json]:
+    """Return a person's export. Its route also serves plain text, so it is not among those of `mnemolog.api`."""
+    arguments = {"user": format_name("user", user)}
+    path = f"/people/{quote(arguments['user'], safe='')}/export"
+    return ClientRequest("GET", path, _parse_export, operation="people.export", arguments=arguments)
+
+
+def check_right_to_receipts() -> ClientRequest[None]:
+    """Fail as the request for a receipt would. After an erasure, a refusal would come too late."""
+    return make_request("audit.erasures", models.nothing, limit=1)
+
+
+def is_erasure_open(erasure_id: str) -> ClientRequest[bool]:
+    """Tell whether an erasure still has facts to take, so that it has no receipt yet."""
+    return make_request("audit.erasure", lambda body: bool(body["state"] == "hiding"), id=erasure_id)
+
+
+def get_receipt(identifier: Name) -> ClientRequest[Json]:
+    """Return a signed receipt."""
+    return make_request("audit.receipt", dict, id=identifier)
+
+
+def _parse_export(body: Json) -> Json:
+    """The export is handed to the person, so it must not name other people."""
+    if similar := body.get("similar"):
+        message = "%d users have a similar name, and were not exported; `mnemolog people export` names them"
+        logging.getLogger(__name__).warning(message, len(similar))
+    return {name: value for name, value in body.items() if name not in {"similar", "compared"}}

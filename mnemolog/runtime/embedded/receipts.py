@@ -1,0 +1,28 @@
+"""Receipts of erasures in a folder, for its server and for programs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import cached_property
+
+from mnemolog.domain.ports.audit import Receipts
+from mnemolog.domain.values.schema import Json
+
+
+class LazyReceipts:
+    """Makes its `Receipts` on first use: most programs need none, and their imports would slow every opening."""
+
+    def __init__(self, make: Callable[[], Receipts]) -> None:
+        self._make = make
+
+    @cached_property
+    def _receipts(self) -> Receipts:
+        return self._make()
+
+    async def find_remains(self, tenant: str, identifier: str) -> tuple[int, Sequence[Json], Sequence[str]]:
+        """Return the number of rows that are left, the remains in all places, and the places that could not be read."""
+        return await self._receipts.find_remains(tenant, identifier)
+
+    async def receipt(self, tenant: str, identifier: str) -> Json | None:
+        """Return the receipt of what has this id, None if nothing of it was erased."""
+        return await self._receipts.receipt(tenant, identifier)
