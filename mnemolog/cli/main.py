@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from importlib import import_module
 from pathlib import Path
 
+from mnemolog.cli.terminal.grouped_help import GroupedHelpFormatter
 from mnemolog.cli.terminal.options import add_subcommand
 from mnemolog.cli.terminal.parser import Parser, configure_streams, normalize_arguments
 from mnemolog.cli.terminal.tenant import describe_unknown_tenant, find_only_tenant
@@ -30,8 +31,11 @@ _COMMANDS = {
     "add": "store a memory",
     "search": "search a person's memories or conversations",
     "list": "list memories",
+    "update": "correct a memory",
+    "conversations": "list a person's conversations, or show one",
     "context": "print what fits a question, as text for a prompt",
     "import": "import chats and memories from ChatGPT, Claude, Mem0, CSV, Markdown and others",
+    "export": "write all data about a person as JSON, which `import` reads",
     "learn": "have a language model turn unread conversations into memories",
     "mcp": "give an agent its memory as tools, over standard input and output",
     "hooks": "give Claude Code or Codex a memory of each project",
@@ -56,6 +60,7 @@ _COMMANDS = {
     "publish": "publish commands from a file of JSON Lines, and report their outcomes",
     "outcomes": "the outcomes of commands",
     "config": "the settings",
+    "completion": "print a script that completes commands in a shell",
     "worker": "run a role of the distributed runtime until it is told to stop",
     "retention": "retention policies, and what is waiting to be erased",
     "erase": "erase something at once, without a grace period",
@@ -149,7 +154,7 @@ def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
         prog="mnemolog",
         description="An event-sourced memory service for AI agents.",
         epilog=_EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
+        formatter_class=GroupedHelpFormatter,
     )
     top.add_argument("--version", action="version", version=f"mnemolog {read_version()}")
     commands = top.add_subparsers(title="commands", required=True, metavar="COMMAND")

@@ -33,6 +33,10 @@ _MEANT = {
     "run": "serve",
     "server": "serve",
     "delete": "erase",
+    "correct": "update",
+    "edit": "update",
+    "chats": "conversations",
+    "messages": "conversations",
     "forget": "erase",
 }
 _ANYWHERE = {"--data", "--config"}

@@ -9,6 +9,7 @@ _EXTRAS = {
     "tracing": {"opentelemetry"},
     "embedded": {
         "dateutil",
+        "shtab",
         *(
             "cryptography",
             "filelock",

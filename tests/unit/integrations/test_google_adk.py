@@ -11,10 +11,14 @@ import pytest
 
 pytest.importorskip("google.adk.memory", reason="pip install '.[google-adk]'")
 
+from google.adk.agents import LlmAgent
 from google.adk.events import Event, EventActions
 from google.adk.memory import InMemoryMemoryService
 from google.adk.memory.memory_entry import MemoryEntry
-from google.adk.sessions import Session
+from google.adk.models import BaseLlm, LlmResponse
+from google.adk.runners import Runner
+from google.adk.sessions import InMemorySessionService, Session
+from google.adk.tools import preload_memory
 from google.genai import types
 
 from mnemolog.client import Memory
@@ -148,3 +152,32 @@ def test_an_entry_keeps_the_callers_id_and_time(service):
         assert (found.id, found.timestamp, found.content, found.author) == ("diet", time, entry.content, None)
         asyncio.run(service.delete_memory(memory_id="diet", **ANN))
         assert texts(service, "meat") == []
+
+
+@pytest.mark.parametrize("chats", [False, True])
+def test_a_runs_request_has_earlier_chats_only_if_asked(tmp_path, chats):
+    requests = []
+
+    class ScriptedModel(BaseLlm):
+        async def generate_content_async(self, llm_request, **_options):
+            requests.append(llm_request.model_dump_json())
+            yield LlmResponse(content=said("Yes.", "helper").content)
+
+    async def run():
+        service = MnemologMemoryService(tmp_path, chats=chats)
+        agent = LlmAgent(name="helper", model=ScriptedModel(model="scripted"), tools=[preload_memory])
+        sessions = InMemorySessionService()
+        session = await sessions.create_session(**ANN)
+        runner = Runner(app_name="planner", agent=agent, session_service=sessions, memory_service=service)
+        question = said("Which office does my parcel go to?").content
+        async for _ in runner.run_async(user_id="ann", session_id=session.id, new_message=question):
+            pass
+        await service.close()
+
+    with Memory(tmp_path, model="hashing") as memory, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("MNEMOLOG_MODEL", "hashing")
+        for user, city in (("ann", "Oslo"), ("bob", "Lima")):
+            talk = memory.conversation("earlier", user=user, agent="planner")
+            talk.add("user", f"My parcel goes to the office in {city}.")
+        asyncio.run(run())
+    assert ("Oslo" in requests[0], "Lima" in requests[0]) == (chats, False)

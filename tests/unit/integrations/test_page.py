@@ -10,7 +10,7 @@ from tests.examples import read_programs, run_program
 from tests.web import served
 
 pytestmark = pytest.mark.unit
-OPENAI, LANGGRAPH, ADK, ADK_WEB, STRANDS, CLAUDE = read_programs("integrations.md")
+OPENAI, LANGCHAIN, LANGGRAPH, ADK, ADK_WEB, STRANDS, CLAUDE = read_programs("integrations.md")
 
 
 @pytest.fixture
@@ -22,12 +22,18 @@ def memory(tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def replies(monkeypatch):
+def requests():
+    """Return the list of what the vendors' clients have sent."""
+    return []
+
+
+@pytest.fixture
+def replies(monkeypatch, requests):
     """Return the list from which both vendors' clients get their answers."""
     script = []
 
     def answer(request):
-        request.said()
+        requests.append(request.said())
         request.reply(json.dumps({"id": "1", "model": "any", **script.pop(0)}).encode())
 
     with served(answer) as url:
@@ -54,15 +60,33 @@ def test_adks_registry_makes_the_service_from_a_url():
         asyncio.run(service.close())
 
 
-def test_openais_runner_leaves_a_conversation_that_can_be_searched(memory, replies, capsys):
+def test_openais_second_chat_is_given_the_first(memory, replies, requests, capsys):
     pytest.importorskip("agents").set_tracing_disabled(True)
-    text = {"type": "output_text", "text": "It ships on Monday.", "annotations": []}
-    message = {"type": "message", "id": "m", "role": "assistant", "status": "completed", "content": [text]}
-    replies.append({"output": [message]})
+    for answer in ("Noted.", "To Oslo."):
+        text = {"type": "output_text", "text": answer, "annotations": []}
+        message = {"type": "message", "id": answer, "role": "assistant", "status": "completed", "content": [text]}
+        replies.append({"output": [message]})
     run_program(OPENAI)
-    assert capsys.readouterr().out == "It ships on Monday.\n"
-    found = {hit.text for hit in memory.search_messages("When does my order ship?", user="ann")}
-    assert found == {"Where is my order?", "It ships on Monday."}
+    assert capsys.readouterr().out == "Noted.\nTo Oslo.\n"
+    assert "Send my orders to Oslo." in json.loads(requests[1])["instructions"]
+    assert_monday_was_given(memory)
+
+
+def test_langchains_second_chat_is_given_the_first(memory, monkeypatch, capsys):
+    pytest.importorskip("langchain")
+    from langchain_core.language_models import FakeListChatModel
+
+    monkeypatch.setenv("LANGSMITH_TRACING", "false")
+    model = FakeListChatModel(responses=["Noted.", "To Oslo."])
+    monkeypatch.setattr("langchain.agents.factory.init_chat_model", lambda _name: model)
+    asyncio.run(run_program(LANGCHAIN)["memory"].close())
+    assert capsys.readouterr().out == "Noted.\nTo Oslo.\n"
+    assert_monday_was_given(memory)
+
+
+def assert_monday_was_given(memory):
+    told = memory.conversation("monday", user="ann").messages()[0]
+    assert [answer.text for answer in memory.answers(told.id)] == ["To Oslo."]
 
 
 def test_claudes_runner_writes_a_file(memory, replies, capsys):

@@ -11,7 +11,9 @@ import pytest
 
 pytest.importorskip("strands.memory.types", reason="pip install '.[strands]'")
 
+from strands import Agent
 from strands.memory import MemoryManager
+from strands.models import Model
 from strands.tools.tools import validate_tool_use_name
 from strands.vended_memory_stores.test_memory_store import TestMemoryStore
 
@@ -120,3 +122,34 @@ def test_with_retire_the_tool_says_so_and_destroys_nothing(store, tmp_path):
     asyncio.run(careful.close())
     with Memory(tmp_path / "data") as memory:
         assert [one.id for one in memory.list(user="ann", retired=True)] == [entry.id]
+
+
+class ScriptedModel(Model):
+    update_config = structured_output = None
+
+    def __init__(self):
+        self.requests = []
+
+    def get_config(self):
+        return {}
+
+    async def stream(self, messages, *_others, **_options):
+        self.requests.append(repr(messages))
+        yield {"messageStart": {"role": "assistant"}}
+        yield {"contentBlockDelta": {"delta": {"text": "Yes."}}}
+        yield {"contentBlockStop": {}}
+        yield {"messageStop": {"stopReason": "end_turn"}}
+
+
+def test_an_agents_request_has_earlier_chats_only_if_asked(store, tmp_path):
+    model = ScriptedModel()
+    with_chats = MnemologMemoryStore(tmp_path / "data", user="ann", chats=True)
+    with Memory(tmp_path / "data") as memory:
+        memory.add_many([{"text": f"Ann has parcel number {number}."} for number in range(20)], user="ann")
+        for user, city in (("ann", "Oslo"), ("bob", "Lima")):
+            memory.conversation("earlier", user=user).add("user", f"My parcel goes to the office in {city}.")
+    for used in (store, with_chats):
+        agent = Agent(model=model, memory_manager=MemoryManager(stores=[used]), callback_handler=None)
+        agent("Which office does my parcel go to?")
+    asyncio.run(with_chats.close())
+    assert [("Oslo" in request, "Lima" in request) for request in model.requests] == [(False, False), (True, False)]

@@ -1,0 +1,45 @@
+"""`mnemolog completion`: print a script that completes commands and options. Pressing Tab then starts no program."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+
+from mnemolog.runtime.settings.settings import Settings
+
+_EPILOG = """\
+Save the script where your shell looks for it, and again after an upgrade:
+  mnemolog completion bash > ~/.local/share/bash-completion/completions/mnemolog
+  mnemolog completion zsh > "${fpath[1]}/_mnemolog"
+  mnemolog completion fish > ~/.config/fish/completions/mnemolog.fish
+"""
+
+
+def add_completion(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog completion`."""
+    parser.add_argument("shell", choices=["bash", "zsh", "fish", "tcsh"], help="the shell")
+    parser.epilog = _EPILOG
+    parser.formatter_class = argparse.RawDescriptionHelpFormatter
+    parser.set_defaults(run=run)
+
+
+def run(settings: Settings, options: argparse.Namespace) -> int:
+    """Print the script."""
+    del settings
+    import shtab
+
+    from mnemolog.cli.main import parser
+
+    top = parser()
+    parsers = [top]
+    for command in parsers:
+        for action in command._actions:  # noqa: SLF001 -- argparse has no other list
+            if isinstance(action.choices, dict):
+                parsers += action.choices.values()
+            elif action.metavar == "DIR":
+                vars(action)["complete"] = shtab.DIRECTORY
+            elif action.metavar == "FILE" or action.type is Path:
+                vars(action)["complete"] = shtab.FILE
+    sys.stdout.write(shtab.complete(top, options.shell) + "\n")
+    return 0

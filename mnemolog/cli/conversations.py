@@ -1,0 +1,72 @@
+"""`mnemolog conversations`: list a person's conversations, or show one."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from datetime import datetime
+
+from mnemolog.cli.connection import add_connection_options
+from mnemolog.cli.memories import find_owner, open_existing, print_json, print_row
+from mnemolog.cli.terminal.options import parse_count
+from mnemolog.cli.terminal.tables import escape_controls
+from mnemolog.client import Invalid, Memory, Message, NotFound
+from mnemolog.runtime.settings.settings import Settings
+
+
+def add_conversations(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog conversations`."""
+    parser.add_argument("name", nargs="?", metavar="NAME", help="the conversation to show (default: list all)")
+    parser.add_argument("--user", help="whose they are (default: the token's user; `local` in a data folder)")
+    parser.add_argument("--agent", help="only this agent's")
+    parser.add_argument("--last", type=parse_count, metavar="N", help="only the newest conversations or messages")
+    add_connection_options(parser)
+    parser.set_defaults(run=run)
+
+
+def run(settings: Settings, options: argparse.Namespace) -> int:
+    """Print the conversations, newest first, or the messages of one."""
+    with open_existing(settings, options) as memory:
+        if options.name is None:
+            _list_conversations(memory, options)
+        else:
+            _show_conversation(memory, options)
+    return 0
+
+
+def _list_conversations(memory: Memory, options: argparse.Namespace) -> None:
+    talks = memory.conversations(**find_owner(options))[: options.last]
+    if options.json:
+        print_json(talks)
+        return
+    for talk in talks:
+        print_row(talk.name, _format_time(talk.updated), talk.agent, talk.messages, talk.title or "")
+
+
+def _show_conversation(memory: Memory, options: argparse.Namespace) -> None:
+    talks = [talk for talk in memory.conversations(**find_owner(options)) if talk.name == options.name]
+    if not talks:
+        message = f"there is no conversation {options.name!r}; without a name, the command lists those of --user"
+        raise NotFound(message)
+    if len(talks) > 1:
+        agents = ", ".join(repr(talk.agent) for talk in talks)
+        message = f"several agents have a conversation of this name; choose one with --agent: {agents}"
+        raise Invalid(message)
+    messages = memory.conversation(options.name, user=talks[0].user, agent=talks[0].agent).messages()
+    messages = messages[-options.last :] if options.last else messages
+    if options.json:
+        print_json(messages)
+    else:
+        sys.stdout.write("\n".join(map(_format_message, messages)))
+
+
+def _format_message(message: Message) -> str:
+    """Indent the text, so that none of its lines can pass for another message's heading."""
+    speaker = f"{message.role} {message.name}" if message.name else message.role
+    heading = f"{_format_time(message.created)}  {speaker}  {message.id}{'  (withdrawn)' if message.withdrawn else ''}"
+    lines = [heading, *(f"    {line.expandtabs(4)}" for line in message.text.splitlines())]
+    return "".join(f"{escape_controls(line)}\n" for line in lines)
+
+
+def _format_time(time: datetime) -> str:
+    return f"{time.astimezone():%Y-%m-%d %H:%M}"

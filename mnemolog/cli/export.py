@@ -1,0 +1,42 @@
+"""`mnemolog export`: write all data about a person, from a folder or a server."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from pathlib import Path
+
+from mnemolog.cli.connection import add_connection_options, find_server
+from mnemolog.cli.memories import open_existing
+from mnemolog.cli.terminal.tables import escape_controls
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+
+
+def add_export(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog export`."""
+    parser.add_argument("user", nargs="?", help="the person (default: `local` in a data folder)")
+    parser.add_argument("--out", type=Path, metavar="FILE", help="where to write (default: print)")
+    add_connection_options(parser, json=False)
+    parser.set_defaults(run=run, json=True)
+
+
+def run(settings: Settings, options: argparse.Namespace) -> int:
+    """Write the export as JSON."""
+    if options.user is None and find_server(options):
+        message = "name the person: `mnemolog export ann`"
+        raise BadConfiguration(message)
+    with open_existing(settings, options) as memory:
+        export = memory.export(user="local" if options.user is None else options.user)
+    if options.out is None:  # Escapes survive any pipe's encoding.
+        is_utf8 = (sys.stdout.encoding or "").lower() == "utf-8"
+        lines = json.dumps(export, ensure_ascii=not is_utf8, indent=2).split("\n")
+        sys.stdout.writelines(f"{escape_controls(line)}\n" for line in lines)
+        return 0
+    try:
+        options.out.write_text(json.dumps(export, ensure_ascii=False, indent=2) + "\n", "utf-8")
+    except OSError as error:
+        message = f"{options.out} cannot be written: {error.strerror}"
+        raise Unavailable(message) from None
+    return 0

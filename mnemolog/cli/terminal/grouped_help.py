@@ -1,0 +1,28 @@
+"""The help of the whole command line, with its commands grouped by who needs them."""
+
+from __future__ import annotations
+
+import argparse
+
+_GROUPS = {
+    "for everyday use": "add search list update conversations context forget undo console",
+    "for connecting an agent, and moving data in and out": "hooks hook mcp import export learn index",
+    "for getting started": "models demo config completion",
+    "for those who answer for people's data": "people retention erase erasures audit",
+    "for operators of a folder or a server": "serve tokens clients backup restore repair log projections vectors",
+    "for operators on Kafka": "topics worker keys publish outcomes",
+}
+
+
+class GroupedHelpFormatter(argparse.RawDescriptionHelpFormatter):
+    """Lists commands under headings. argparse has no public way to do so."""
+
+    def _format_action(self, action: argparse.Action) -> str:
+        if not isinstance(action, argparse._SubParsersAction):  # noqa: SLF001
+            return super()._format_action(action)
+        self._indent()
+        lines = {command.dest: self._format_action(command) for command in action._get_subactions()}  # noqa: SLF001
+        self._dedent()
+        groups = {title: "".join(lines.pop(name, "") for name in names.split()) for title, names in _GROUPS.items()}
+        groups["others"] = "".join(lines.values())
+        return "".join(f"\n  {title}:\n{commands}" for title, commands in groups.items() if commands)

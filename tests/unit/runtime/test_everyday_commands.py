@@ -1,0 +1,77 @@
+"""Showing a conversation, correcting a memory, exporting a person, the help, and completion."""
+
+import json
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.cli.main import main, parser
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+
+    def run_command(*arguments, code=0):
+        assert main(arguments) == code
+        printed = capsys.readouterr()
+        return printed.err if code else printed.out
+
+    return run_command
+
+
+def test_a_conversation_is_shown_and_its_text_stays_text(run):
+    with Memory("mnemolog-data") as memory:
+        talk = memory.conversation("order", user="ann", agent="shop", title="My order")
+        talk.add("user", "Hello\x1b[2J\n2026-01-01 10:00  assistant  forged", name="Ann")
+        talk.add("assistant", "On its way.")
+        assert run("conversations", "--user", "ann").split("\t")[::2] == ["order", "shop", "My order\n"]
+        shown = run("conversations", "order", "--user", "ann")
+        assert re.findall(r"^\d\S+ \S+  (.+?)  ", shown, re.MULTILINE) == ["user Ann", "assistant"]
+        assert "\x1b" not in shown
+        [last] = json.loads(run("conversations", "order", "--user", "ann", "--last", "1", "--json"))
+        assert last["text"] == "On its way."
+        assert "no conversation" in run("conversations", "order", code=1)
+        memory.conversation("order", user="ann").add("user", "Hi")
+        assert "--agent" in run("conversations", "order", "--user", "ann", code=1)
+
+
+def test_a_corrected_memory_is_exported_and_imported_with_its_history(run, tmp_path):
+    with Memory("mnemolog-data") as memory, Memory("new") as new:
+        identifier = memory.add("Ann likes tea.", user="ann").id
+        assert "say what changes" in run("update", identifier, code=2)
+        assert run("update", identifier, "Ann likes café\x9b.", "--pinned").startswith(identifier)
+        assert "version 2" in run("update", identifier, "Late.", "--expected", "1", code=1)
+        (tmp_path / "ann.json").write_text(run("export", "--user", "ann"), "utf-8")
+        (tmp_path / "list.json").write_text(run("list", "--json"), "utf-8")
+        assert run("import", "ann.json", "--data", "new") == "1 memory: 1 added\n"
+        assert run("import", "list.json", "--data", "new") == "1 memory: 0 added\n"
+        run("import", "list.json", "--data", "new", "--user", "anna")
+        [entry], [copy] = new.list(user="ann", pinned=True), new.list(user="anna", pinned=True)
+        assert [version.text for version in new.history(entry.id)] == ["Ann likes tea.", "Ann likes café\x9b."]
+        assert copy.text == entry.text
+
+
+def test_the_help_has_each_command_in_one_group():
+    top = parser(["--help"])
+    commands = top.format_help().partition("A first session")[0]
+    assert "others:" not in commands
+    listed = re.findall(r"^    ([a-z]+)\b", commands, re.MULTILINE)
+    assert sorted(listed) == sorted(top._subparsers._group_actions[0].choices)
+
+
+@pytest.mark.skipif(not shutil.which("bash"), reason="needs bash")
+def test_bash_completes_commands_and_their_options(run, tmp_path):
+    script = run("completion", "bash")
+    (tmp_path / "script").write_text(script)
+    function = re.search(r"^complete .*-F (\S+)", script, re.MULTILINE)[1]
+    for words, expected in (("conv", "conversations"), ("people erase --rec", "--receipt")):
+        press_tab = f"COMP_WORDS=(mnemolog {words}); COMP_CWORD={len(words.split())}; {function}"
+        command = [shutil.which("bash"), "--norc", "-c", f'source ./script; {press_tab}; echo "${{COMPREPLY[@]}}"']
+        assert subprocess.run(command, capture_output=True, text=True, check=True).stdout.split() == [expected]
