@@ -31,6 +31,7 @@ nav:
       - Python client: client.md
       - curl and TypeScript: http.md
       - MCP and frameworks: integrations.md
+      - Claude Code and Codex: coding-agents.md
       - SDKs of SAP and DataRobot: sdks.md
       - A web application: web-application.md
       - Testing your program: testing.md

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.runtime.sharing.guest import ANY_MODEL, Guest
-from mnemolog.runtime.sharing.protocol import OPEN, Call, HolderGone, Reply
+from mnemolog.runtime.sharing.protocol import EXPLAIN_MODEL_FAILURE, OPEN, Call, HolderGone, Reply
 
 if TYPE_CHECKING:
     from mnemolog.client.transport import Transport
@@ -62,6 +62,13 @@ class Caller:
                 raise
         time.sleep(_PAUSE_SECONDS)
         return self.call(operation, arguments, key)
+
+    def explain_model_failure(self) -> str:
+        """Return why a folder is searched only by words, or "". A server tells that to its operator."""
+        with suppress(HolderGone):
+            if self._guest is not None and (reply := self._guest.call(Call(EXPLAIN_MODEL_FAILURE))).status == _OK:
+                return reply.body.decode()
+        return ""
 
     def close(self) -> None:
         """Close the folder, if this process has had to hold it."""

@@ -19,7 +19,7 @@ from typing import Any, NoReturn
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.runtime.hooks.caller import Caller
-from mnemolog.runtime.hooks.events import EVENTS, Conversation
+from mnemolog.runtime.hooks.events import EVENTS, PROMPT, Conversation
 from mnemolog.runtime.hooks.notes import Notes
 from mnemolog.runtime.hooks.places import locate_memory
 
@@ -83,7 +83,7 @@ class _Hook(threading.Thread):
 
     def warn(self, reason: str) -> dict[str, Any]:
         """Return the output that tells the person why memory is off, unless they have been told."""
-        is_first = self._notes is None or self._notes.mark_warned()
+        is_first = self._notes is None or self._notes.mark_warned("off")
         return {"systemMessage": f"mnemolog: memory is off: {reason}"} if is_first else {}
 
     def _answer_event(self) -> None:
@@ -102,6 +102,8 @@ class _Hook(threading.Thread):
         try:
             text = Conversation(event, caller, self._notes, user, options.agent).handle_event()
             self.output = {"hookSpecificOutput": {"hookEventName": name, "additionalContext": text}} if text else {}
+            if name == PROMPT and (failure := caller.explain_model_failure()) and self._notes.mark_warned("words"):
+                self.output |= {"systemMessage": f"mnemolog: recall is by words only, as {failure}"}
         finally:
             caller.close()
 

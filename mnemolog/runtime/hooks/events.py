@@ -66,7 +66,7 @@ class Conversation:
         self._notes.add_message()
         try:
             turn = self._caller.call("turns.begin", request | self._describe_context(), key)
-        except Refused:  # Storing needs no embedding model, so the prompt can be recalled once there is one.
+        except Refused:  # The search may have failed, and storing needs none.
             self._notes.question = self._append({"role": "user", "text": prompt}, key)
             raise
         self._notes.question = turn["question"]["id"]

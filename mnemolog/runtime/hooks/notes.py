@@ -61,11 +61,11 @@ class Notes:
             finally:
                 draft.unlink(missing_ok=True)
 
-    def mark_warned(self) -> bool:
-        """Return whether this is the conversation's first warning. The mark is empty, so a full disk takes it."""
+    def mark_warned(self, topic: str) -> bool:
+        """Return whether the conversation has had no such warning yet. The mark is empty, so a full disk takes it."""
         from tempfile import gettempdir
 
-        name = f"mnemolog-{self._path.name}.warned"
+        name = f"mnemolog-{self._path.name}.{topic}"
         for locate_folder in (lambda: self._path.parent, lambda: Path(gettempdir())):
             with suppress(OSError):
                 folder = locate_folder()

@@ -14,6 +14,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any, Self
 
+from mnemolog.domain.ports.storage import NOT_LOADED
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.files import FileLock
 from mnemolog.runtime.command_signing import Signatory
@@ -30,6 +31,7 @@ from mnemolog.runtime.sharing.programs import Program
 from mnemolog.runtime.sharing.protocol import (
     APPEND,
     DESCRIBE_MODEL,
+    EXPLAIN_MODEL_FAILURE,
     FINISH_ERASURES,
     HAND_OVER,
     HANDOVER_LOCK,
@@ -163,6 +165,9 @@ class Dispatcher:
             return await self._finish_erasures(call)
         if call.operation == HAND_OVER:
             return self._make_way()
+        if call.operation == EXPLAIN_MODEL_FAILURE:
+            fault = (await self._parts.services.health.find_faults()).get("search", "")
+            return Reply(HTTPStatus.OK, fault.encode() if fault.startswith(NOT_LOADED) else b"")
         if call.operation == DESCRIBE_MODEL:
             embedding = {name: getattr(self._settings, name) for name in OF_EMBEDDING if self._settings.model}
             return Reply(HTTPStatus.OK, json.dumps(embedding).encode())

@@ -37,6 +37,8 @@ _INTERNAL = ("isMeta", "isCompactSummary", "isApiErrorMessage")
 _TITLES = ("customTitle", "aiTitle", "summary")
 _QUEUE = "queue-operation"
 _QUEUE_LENGTH = 20
+_REQUEST_COPY = "api-request-blob"
+"""A message once more, as the model got it: with the system's texts, and with what hooks have added."""
 
 
 def find_chat(record: Fields) -> str | None:
@@ -49,6 +51,8 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
     """Yield what the person typed and read in each session, without what they have rewound."""
     sessions: dict[str, list[Fields]] = {}
     for row in rows:
+        if row.get("type") == _REQUEST_COPY:
+            continue
         if ("message" in row or "uuid" in row or row.get("type") == _QUEUE) and not row.get("isSidechain"):
             sessions.setdefault(find_name(row, "sessionId"), []).append(row)
     title = next((find_name(row, field) for field in _TITLES for row in reversed(rows) if field in row), "")

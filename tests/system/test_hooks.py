@@ -1,0 +1,266 @@
+"""Hooks as coding agents run them: a process for each event, whose holder lingers, is killed, or cannot start."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from mnemolog import Memory
+from tests.examples import read_programs
+from tests.sandbox import MNEMOLOG, PATIENCE, Sandbox, answer, prompt, read_context, start
+from tests.waiting import until
+
+RULE = "Always deploy the shop with the script quokka.sh."
+QUESTION = "Which script do we use to deploy the shop?"
+KEY = "ghp_" + "a1B2" * 9
+
+
+@pytest.fixture
+def sandbox(tmp_path):
+    with closing(Sandbox(tmp_path)) as sandbox:
+        yield sandbox
+
+
+def open_memory(sandbox):
+    return Memory(sandbox.folder, model="hashing")
+
+
+def read_messages(sandbox):
+    """Return the messages of each conversation."""
+    with open_memory(sandbox) as memory:
+        return {
+            talk.name: memory.conversation(talk.name, user="local", agent=talk.agent).messages()
+            for talk in memory.conversations(user="local")
+        }
+
+
+def list_texts(sandbox):
+    return {name: [message.text for message in messages] for name, messages in read_messages(sandbox).items()}
+
+
+def test_a_conversation_is_given_each_thing_once_until_it_is_compacted(sandbox):
+    sandbox.hook(prompt("first", RULE))
+    sandbox.hook(prompt("second", "The logo must be purple."))
+    sandbox.hook(answer("second", "It is purple now."))
+    with open_memory(sandbox) as memory:
+        pinned = memory.add("Answer in Welsh.", user="local", pinned=True)
+
+    opening = read_context(sandbox.hook(start("third")))
+    assert re.findall(r"\] \w+: (.*)", opening) == ["Answer in Welsh.", "The logo must be purple.", "It is purple now."]
+    assert re.findall(r"\] \w+: (.*)", read_context(sandbox.hook(prompt("third", QUESTION)))) == [RULE]
+    sandbox.hook(answer("third", "To deploy the shop we use that script."))
+    assert read_context(sandbox.hook(start("third", "resume"))) == ""
+    assert read_context(sandbox.hook(prompt("third", f"Again: {QUESTION}"))) == ""
+    messages = read_messages(sandbox)
+    given = [pinned, *messages["second"], *messages["first"]]
+    assert [item.id for item in messages["third"][1].given] == [item.id for item in given]
+
+    with open_memory(sandbox) as memory:
+        memory.update(pinned.id, text="Answer in Dutch.")
+    assert "Dutch" in read_context(sandbox.hook(prompt("third", "Thanks")))
+    assert "Dutch" in read_context(sandbox.hook(start("third", "compact")))
+    context = read_context(sandbox.hook(prompt("third", "Deploy the shop with our script.")))
+    assert RULE in context
+    assert "we use that script" in context
+
+
+def test_work_trees_share_a_memory_and_namesakes_do_not(sandbox):
+    git = "git init -q && git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m a"
+    done = sandbox.run(
+        "sh", "-c", f"{git} && git worktree add -q ../tree && mkdir ../tree/src && git init -q ../b/shop"
+    )
+    assert done.returncode == 0, done.stderr
+    sandbox.hook(prompt("first", RULE))
+    assert RULE in read_context(sandbox.hook(prompt("tree", QUESTION) | {"cwd": str(sandbox.root / "tree/src")}))
+    assert not read_context(sandbox.hook(prompt("other", QUESTION) | {"cwd": str(sandbox.root / "b/shop")}))
+    sandbox.hook(answer("first", "Done, elsewhere.") | {"cwd": str(sandbox.root)})
+    assert list_texts(sandbox)["first"] == [RULE, "Done, elsewhere."]
+    assert [path.name for path in sandbox.project.iterdir()] == [".git"]
+
+
+def test_a_repeated_event_is_stored_once_and_an_erased_prompt_takes_its_answer(sandbox):
+    for event in (
+        [prompt("chat", RULE, "1")] * 2 + [answer("chat", "Yes.", "1")] * 2 + [answer("chat", "And more.", "1")]
+    ):
+        read_context(sandbox.hook(event))
+    sandbox.hook(prompt("chat", "My PIN is wombat.", "2"))
+    sandbox.mnemolog("forget", "--containing", "wombat", "--apply", "--data", sandbox.folder)
+    assert sandbox.hook(answer("chat", "So it is wombat.", "2")) == {}
+    assert list_texts(sandbox) == {"chat": [RULE, "Yes.", "And more."]}
+
+
+def test_an_import_adds_only_what_the_hooks_have_missed(sandbox):
+    said = [("user", "Before the hooks."), ("assistant", "Yes."), ("user", f"Use {KEY} now.")]
+    said += [("assistant", "Let me look."), ("assistant", "It works."), ("user", f"After the hooks: {KEY}")]
+    steps = [
+        {"sessionId": "chat", "uuid": str(n + 1), "parentUuid": str(n), "message": {"role": role, "content": text}}
+        | {"type": role, "timestamp": f"2025-01-01T00:00:0{n}Z"}
+        for n, (role, text) in enumerate(said)
+    ]
+
+    def import_steps(count):
+        path = sandbox.root / "chat.jsonl"
+        copy = {"type": "api-request-blob", "sessionId": "chat", "message": steps[0]["message"]}
+        path.write_text("".join(f"{json.dumps(step)}\n" for step in [*steps[:count], copy]))
+        output = sandbox.mnemolog("import", path, "--user", "local", "--data", sandbox.folder, "--json")
+        return json.loads(output)["new_messages"]
+
+    assert import_steps(2) == 2
+    sandbox.hook(prompt("chat", f"Use {KEY} now.\n"))
+    sandbox.hook(answer("chat", "It works."))
+    assert [import_steps(5), import_steps(6), import_steps(6)] == [0, 1, 0]
+    assert not [path for path in sandbox.home.rglob("*") if path.is_file() and KEY.encode() in path.read_bytes()]
+
+
+def test_eight_agents_lose_nothing_while_the_holder_is_killed(sandbox):
+    sandbox.environment["MNEMOLOG_LINGER"] = "5"
+    expected = {f"agent {n}": [f"{kind} {turn} of {n}" for turn in range(5) for kind in "QA"] for n in range(8)}
+    sent = []
+
+    def converse(session):
+        for n, text in enumerate(expected[session]):
+            read_context(sandbox.hook((answer if n % 2 else prompt)(session, text, str(n // 2))))
+            sent.append(text)
+
+    with ThreadPoolExecutor(8) as pool:
+        agents = [pool.submit(converse, session) for session in expected]
+        for count in (10, 40):
+            until(lambda count=count: len(sent) >= count, 0.005, patience=300)
+            os.kill(until(sandbox.find_holder), signal.SIGKILL)
+            assert len(sent) < 80
+        for agent in agents:
+            agent.result()
+    until(lambda: not sandbox.list_processes())
+    assert list_texts(sandbox) == expected
+
+
+def test_a_lingering_holder_gives_way(sandbox):
+    def rebuild():
+        sandbox.mnemolog("projections", "rebuild", "--data", sandbox.folder)
+
+    def repair():
+        sandbox.mnemolog("repair", "--data", sandbox.folder, sandbox.root / "repaired")
+
+    def open_alone():
+        Memory(sandbox.folder, model="hashing", exclusive=True).close()
+
+    for n, need_folder in enumerate((rebuild, repair, open_alone)):
+        read_context(sandbox.hook(prompt("chat", f"Prompt {n}")))
+        assert sandbox.list_processes() == [sandbox.find_holder()]
+        need_folder()
+        until(lambda: not sandbox.list_processes())
+
+
+def test_a_server_takes_over_and_can_be_named(sandbox):
+    sandbox.hook(prompt("first", RULE))
+    created = sandbox.mnemolog("tokens", "create", "--user", "local", "--data", sandbox.folder, "--json")
+    sandbox.environment["MNEMOLOG_TOKEN"] = json.loads(created)["token"]
+    script = f"""
+        set -e
+        {sys.executable} -c 'from scripted_agents import start_loopback; start_loopback()'
+        mnemolog serve --data {sandbox.folder} --port 8798 >/dev/null 2>&1 &
+        trap 'kill $!; wait' EXIT
+        until mnemolog search x --to http://127.0.0.1:8798 >/dev/null 2>&1; do kill -0 $!; sleep 0.5; done
+        echo '{json.dumps(prompt("second", QUESTION))}' | mnemolog hook --timeout {PATIENCE} --to http://127.0.0.1:8798
+    """
+    done = sandbox.run("sh", "-c", script, PYTHONPATH=str(Path(__file__).parent))
+    assert RULE in read_context(json.loads(done.stdout or "{}")), done.stderr
+    until(lambda: not sandbox.list_processes())
+
+
+def test_only_hooks_linger_unasked(sandbox):
+    sandbox.mnemolog("add", RULE, "--data", sandbox.folder)
+    assert RULE in read_context(sandbox.hook(prompt("chat", QUESTION), MNEMOLOG_LINGER="0"))
+    assert not sandbox.list_processes()
+    sandbox.mnemolog("list", "--data", sandbox.folder, MNEMOLOG_LINGER="300")
+    assert sandbox.find_holder()
+
+
+def test_beside_a_holder_a_hook_loads_nothing_large(sandbox):
+    sandbox.hook(prompt("first", RULE))
+    event = json.dumps(prompt("second", QUESTION))
+    done = sandbox.run(MNEMOLOG, "hook", "--timeout", PATIENCE, stdin=event, PYTHONPROFILEIMPORTTIME="1")
+    assert RULE in done.stdout
+    loaded = set(re.findall(r"\| +([\w.]+)$", done.stderr, re.MULTILINE))
+    assert "json" in loaded
+    assert not loaded & {"asyncio", "pydantic", "sqlite3", "logging", "dataclasses", "mnemolog.client", "mnemolog.cli"}
+
+
+def test_without_a_model_the_person_is_told_once_and_nothing_is_lost(sandbox):
+    sandbox.environment["MNEMOLOG_MODEL"] = str(sandbox.root / "no-model")
+    events = [start("chat"), prompt("chat", RULE), answer("chat", "Yes."), prompt("chat", QUESTION)]
+    (warning,) = [reply["systemMessage"] for reply in map(sandbox.hook, events) if "systemMessage" in reply]
+    assert "embedding model" in warning
+    assert list_texts(sandbox) == {"chat": [RULE, "Yes.", QUESTION]}
+
+
+@pytest.mark.parametrize("holder", ["running", "ended", "never started"])
+def test_on_a_full_disk_the_person_is_told_once(sandbox, holder):
+    def send(session, text):
+        return f"echo '{json.dumps(prompt(session, text))}' | mnemolog hook --timeout {PATIENCE}"
+
+    before = {"running": send("a", RULE), "ended": f"(export MNEMOLOG_LINGER=0; {send('a', RULE)})"}
+    script = f"""
+        set -e
+        mount -t tmpfs -o size=400m none $HOME
+        export TMPDIR=$HOME
+        {before.get(holder, "true")} >/dev/null
+        mount -o remount,size=$(($(df -k --output=used $HOME | tail -1) + 4))k $HOME
+        cat /dev/zero >$HOME/filler 2>/dev/null || true
+        {"; ".join(send("b", f"Prompt {n}: {'word ' * 4_000}") for n in range(3))}
+        mount -o remount,size=400m $HOME
+        {send("c", RULE)}
+        {send("d", QUESTION)}
+        rm -rf $HOME/.local
+    """
+    done = sandbox.run("sh", "-c", script)
+    assert done.returncode == 0, done.stderr
+    *while_full, _, afterwards = map(json.loads, done.stdout.splitlines())
+    (warning,) = [reply["systemMessage"] for reply in while_full if "systemMessage" in reply]
+    assert re.search("free space|make room", warning), warning
+    assert RULE in read_context(afterwards)
+    until(lambda: not sandbox.list_processes())  # a holder ends with its folder
+
+
+def test_a_hook_gives_up_on_a_suspended_holder(sandbox):
+    sandbox.hook(prompt("chat", RULE))
+    os.kill(sandbox.find_holder(), signal.SIGSTOP)
+    assert "no answer in 0.8 s" in sandbox.hook(prompt("chat", QUESTION), "--timeout", "1")["systemMessage"]
+    assert sandbox.hook(answer("chat", "That one."), "--timeout", "1") == {}
+
+
+@pytest.mark.parametrize(
+    ("stdin", "arguments", "reason"),
+    [
+        ("[1", [], "standard input is no event"),
+        (json.dumps(prompt("chat", RULE)), ["--wrong"], "--wrong"),
+        (json.dumps(prompt("chat", RULE)), ["--data", "/dev/null/memory"], "/dev/null/memory"),
+        (json.dumps(prompt("chat", RULE)), ["--to", "http://127.0.0.1:8798"], "does not answer"),
+    ],
+    ids=["input", "option", "folder", "server"],
+)
+def test_a_mistake_never_blocks_the_agent(sandbox, stdin, arguments, reason):
+    done = sandbox.run(MNEMOLOG, "hook", "--timeout", PATIENCE, *arguments, stdin=stdin)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert reason in json.loads(done.stdout)["systemMessage"]
+
+
+def test_the_guide_runs(sandbox):
+    """Each command prints what the page shows; "…" stands for anything."""
+    page = "".join(read_programs("coding-agents.md", "console"))
+    steps = re.findall(r"^\$ (.*)\n((?:[^$\n].*\n)*)", page, re.MULTILINE)
+    assert len(steps) > 5
+    for command, shown in steps:
+        patient = re.sub(r"mnemolog hook$", f"mnemolog hook --timeout {PATIENCE}", command)
+        done = sandbox.run("sh", "-c", patient)
+        assert done.returncode == 0, done.stderr
+        pattern = ".*".join(map(re.escape, shown.replace("/home/ann", str(sandbox.home)).split("…")))
+        assert re.fullmatch(pattern, done.stdout, re.DOTALL), (command, done.stdout)

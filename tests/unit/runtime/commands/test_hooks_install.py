@@ -1,0 +1,61 @@
+"""`mnemolog hooks install` changes only its own entries in a coding agent's settings."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.sandbox import MNEMOLOG, Sandbox
+
+pytestmark = pytest.mark.unit
+
+EVENTS = ["SessionStart", "UserPromptSubmit", "Stop"]
+THEIRS = {"type": "command", "command": "mnemolog-extras hook && say 'fertig ✓'"}
+
+
+@pytest.fixture
+def sandbox(tmp_path):
+    return Sandbox(tmp_path / "it's a $place")
+
+
+def test_other_settings_stay_and_come_back_byte_for_byte(sandbox):
+    original = json.dumps({"model": "x", "hooks": {"Stop": [{"hooks": [THEIRS]}]}}, indent=4, ensure_ascii=False) + "\n"
+    target, path = sandbox.home / "dotfiles.json", sandbox.home / ".claude/settings.json"
+    target.write_text(original, "utf-8")
+    target.chmod(0o640)
+    path.parent.mkdir()
+    path.symlink_to(target)
+
+    sandbox.mnemolog("hooks", "install", "claude-code", "--data", "elsewhere")
+    output = sandbox.mnemolog("hooks", "install", "claude-code")
+    hooks = json.loads(target.read_bytes())["hooks"]
+    assert [len(hooks[event]) for event in EVENTS] == [1, 1, 2]
+    assert hooks["Stop"][0] == {"hooks": [THEIRS]}
+    (ours,) = hooks["Stop"][1]["hooks"]
+    words = sandbox.run("sh", "-c", f"printf '%s\\n' {ours['command']}").stdout.splitlines()
+    assert words == [MNEMOLOG, "hook", "--data", str(sandbox.folder)]
+    assert ours["timeout"] == 10
+    assert str(path) in output
+    assert ours["command"] in output
+
+    sandbox.mnemolog("hooks", "uninstall", "claude-code")
+    assert target.read_text("utf-8") == original
+    assert (path.is_symlink(), target.stat().st_mode & 0o777) == (True, 0o640)
+
+
+def test_a_project_has_its_hooks_at_its_top(sandbox):
+    (sandbox.project / "src").mkdir()
+    output = sandbox.mnemolog("hooks", "install", "codex", "--project", cwd=sandbox.project / "src")
+    assert list(json.loads((sandbox.project / ".codex/hooks.json").read_bytes())["hooks"]) == EVENTS
+    assert "/hooks" in output
+    assert not (sandbox.home / ".codex").exists()
+
+
+@pytest.mark.parametrize("text", ['{"a": 1, // why\n}', '{"hooks": {"Stop": {}}}', '{"a": 1, "a": 2}'])
+def test_a_file_that_cannot_be_parsed_is_left_alone(sandbox, text):
+    path = sandbox.home / "hooks.json"
+    path.write_text(text)
+    done = sandbox.run(MNEMOLOG, "hooks", "install", "codex", CODEX_HOME=str(sandbox.home))
+    assert (done.returncode, path.read_text()) == (1, text)
+    assert f"{path} is left as it is" in done.stderr
