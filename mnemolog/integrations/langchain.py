@@ -17,7 +17,7 @@ import json
 import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Annotated, Any, NotRequired, TypedDict, Unpack
+from typing import Annotated, Any, Final, NotRequired, TypedDict, Unpack, cast
 
 from langchain.agents.middleware.types import (
     AgentMiddleware,
@@ -37,7 +37,7 @@ from mnemolog.client.requests import Name, format_name
 from mnemolog.integrations._recall import ContextOptions, check_options, join_instructions, merge_given
 from mnemolog.integrations._shared import repair_text, run_blocking
 
-_STATE_KEY = "mnemolog_turn"
+_STATE_KEY: Final = "mnemolog_turn"
 
 
 class _OpenTurn(TypedDict):
@@ -104,7 +104,7 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
 
     async def aafter_agent(self, state: _State, runtime: Runtime[Any]) -> None:  # noqa: ARG002
         """Store the answer with what it was given. A run with structured output ends with a tool's message."""
-        turn = state.get("mnemolog_turn")
+        turn = state.get(_STATE_KEY)
         if not turn or not turn["question"] or not isinstance(answer := state["messages"][-1], AIMessage | ToolMessage):
             return
         whose = {"name": turn["conversation"], "user": turn["user"], "agent": self._agent}
@@ -121,8 +121,8 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
 
     def _find_turn(self, request: ModelRequest[Any]) -> _OpenTurn:
         """Return the run's turn, or a new one. Without a thread, a chat is known by the id of its first message."""
-        if turn := request.state.get(_STATE_KEY):
-            return _OpenTurn(**turn)
+        if turn := cast("_State", request.state).get(_STATE_KEY):
+            return turn.copy()
         thread = get_config().get("configurable", {}).get("thread_id")
         first = next((message.id for message in request.state["messages"]), "chat")
         user = self._user(request.runtime) if callable(self._user) else self._user

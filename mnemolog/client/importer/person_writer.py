@@ -99,6 +99,8 @@ class PersonWriter:
 
     def _add_memory(self, row: MemoryRow, agent: str) -> None:
         self._report.memories += 1
+        if row.id in self._changes:  # Another file of this import has had it.
+            return
         self._changes[row.id] = [old.until for old in row.earlier]
         if stored := self._stored.get((agent, row.key, row.created, row.list_states()[0].text)):
             self._complete_memory(row, stored.popleft())

@@ -118,6 +118,13 @@ def test_an_import_keeps_corrections_and_revives_nothing_that_was_undone(memory,
     assert "6666" not in target.context("Refunds go to which account?", user="ann", threshold=0).text
 
 
+def test_two_exports_of_one_person_in_one_import_double_nothing(memory, target, tmp_path):
+    fill(memory)
+    export = memory.export(user="ann")
+    assert import_export(target, [export, export], tmp_path).problems == []
+    assert normalize(target.export(user="ann")) == normalize(export)
+
+
 def test_a_damaged_export_names_its_field(memory, target, tmp_path):
     fill(memory)
     export = memory.export(user="ann")
