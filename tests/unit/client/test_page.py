@@ -46,7 +46,8 @@ def test_every_program_of_the_page_runs(
 def test_the_memory_of_a_web_application_is_opened_before_its_loop(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-    [program] = re.findall(r"```python\n(.*?)```", PAGE.with_name("folders.md").read_text("utf-8"), re.DOTALL)
+    programs = re.findall(r"```python\n(.*?)```", PAGE.with_name("folders.md").read_text("utf-8"), re.DOTALL)
+    [program] = [program for program in programs if "AsyncMemory" in program]
     exec(program, application := {})  # noqa: S102 -- the page's own
     asyncio.run(application["memory"].add("Ann drinks tea.", user="ann"))
     asyncio.run(application["memory"].close())
