@@ -26,7 +26,7 @@ async def write_list(settings: Settings, options: argparse.Namespace) -> int:
     created = to_text(now())
     in_folder = read_kept(settings.data) if settings.runtime == "embedded" else {}
     kept = {name: entry.value for name, entry in in_folder.items()}
-    with ProgressBar() as bar:
+    with ProgressBar(terminal_only=True) as bar:
         async with open_audit_log(settings) as here:
             try:
                 count = await write(

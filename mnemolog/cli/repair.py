@@ -84,6 +84,7 @@ def _describe_losses(report: RepairReport) -> Iterator[str]:
     if report.lost_usage_records:
         yield f"lost: {report.lost_usage_records:,} of the records in the usage log"
     if report.streams or report.unnamed_facts:
+        yield "go on writing your list of erasures to the same file: it keeps the decisions whose facts are lost"
         yield "heads that were signed before the damage no longer match the log"
 
 

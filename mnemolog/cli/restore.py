@@ -32,7 +32,7 @@ def restore(settings: Settings, options: argparse.Namespace) -> int:
     )
     sys.stdout.write(
         f"{manifest.facts:,} facts as of {manifest.created} in {settings.data}{again}\n{done.describe()}"
-        "start the server: it makes the search index from the log, and clients fetch new access tokens\n"
+        "the first opening makes the search index again, and clients of a server fetch new access tokens\n"
     )
     sys.stderr.writelines(f"warning: {warning}\n" for warning in done.warnings)
     return 0

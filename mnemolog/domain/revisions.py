@@ -9,6 +9,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import attrgetter
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict
@@ -67,6 +68,15 @@ def summarize(facts: Sequence[Fact]) -> Revision | None:
             first = next(earlier for earlier, then in trace if then.text == state.text)
             reversions.append(Reversion(link=first.link.hex(), at=fact.time, undo=undo))
     return Revision(move=move, reversions=tuple(reversions)) if move or reversions else None
+
+
+def merge_revisions(revisions: Sequence[Revision]) -> Revision:
+    """Return one revision with the last move and all reversions of several about the same thing."""
+    moves = (revision.move for revision in revisions if revision.move)
+    reversions = (reversion for revision in revisions for reversion in revision.reversions)
+    return Revision(
+        move=max(moves, key=attrgetter("at"), default=None), reversions=tuple(sorted(reversions, key=attrgetter("at")))
+    )
 
 
 def plan_repeat(facts: Sequence[Fact], revision: Revision) -> Command | None:

@@ -9,13 +9,13 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from mnemolog.audit.log_reader import Facts, pages
-from mnemolog.audit.transfer.identity import ERASED, list_origins
-from mnemolog.audit.transfer.list_file import Erasures, How, Line, Protection, read
+from mnemolog.audit.transfer.identity import ERASED, has_lasting_id, list_origins
+from mnemolog.audit.transfer.list_file import Erasures, How, Line, Protection, is_other_file, read
 from mnemolog.audit.transfer.protections import Survey
 from mnemolog.domain.aggregates.access import (
     ClientCreated,
@@ -38,7 +38,7 @@ from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.revisions import RESTORER
 from mnemolog.domain.values.errors import Malformed, MnemologError
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
-from mnemolog.domain.values.streams import kind_of, own_id
+from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import from_text
 
 _HIDES = select_types(OnRestore.HIDE)
@@ -56,6 +56,8 @@ class _OpenErasures:
     hidden: set[tuple[str, str]] = field(default_factory=set)
     owners: dict[str, tuple[int, OwnerErased]] = field(default_factory=dict)
     live: dict[tuple[str, str, str], str] = field(default_factory=dict)
+    message: tuple[str, Line] | None = None
+    """The last message that was erased by itself, after the id of its command."""
 
 
 async def lines(
@@ -98,23 +100,29 @@ def _scan_fact(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
         assert isinstance(fact.payload, OwnerErased)  # noqa: S101 -- said by its type, for the type checker
         left.owners[stream] = fact.payload.bound(fact.ordinal), fact.payload
     elif kind in ERASED:
-        yield from _list_erased(kind, stream, subject, canonical_json.reread(record.value or b"")["body"]["took"], left)
+        yield from _list_erased(record, left)
     elif kind in ACCESS:
         yield from _scan_credential(record, left)
 
 
-def _list_erased(
-    kind: str, stream: str, subject: str, took: list[dict[str, Any]], left: _OpenErasures
-) -> Iterator[Line]:
-    if kind == MessageErased.TYPE:  # it erases messages of a group, each listed by itself
+def _list_erased(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
+    stream, subject, command = record.headers["stream"], record.headers["ce_subject"], record.headers["command"]
+    body = canonical_json.reread(record.value or b"")["body"]
+    took = body["took"]
+    line = Line("erased", stream, subject, tuple(gone["link"] for gone in took), jointly=bool(body.get("with_piece")))
+    if record.headers["ce_type"] == MessageErased.TYPE:  # it erases messages of a group, each listed by itself
+        left.message = None if subject == own_id(stream) else (command, line)
         for gone in took:
             yield Line("erased", stream, gone["subject"], (gone["link"],))
         return
+    if line.jointly and left.message and left.message[0] == command:
+        yield replace(left.message[1], jointly=True)
+        left.message = None
     for gone in took:
         left.hidden.discard((stream, gone["subject"]))
     left.hidden.discard((stream, subject))
     left.owners.pop(stream, None)
-    yield Line("erased", stream, subject, tuple(gone["link"] for gone in took))
+    yield line
 
 
 def _scan_credential(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
@@ -180,12 +188,15 @@ async def write(
     settings: Mapping[str, Any] | None = None,
     force: bool = False,
 ) -> int:
-    """Write the list of a log's erasures; return its number of lines. Raises ForeignList, OSError.
+    """Write the list of a log's erasures; return its number of lines. Raises ForeignList, Malformed, OSError.
 
     An existing list is replaced at the end. What it names as gone stays on the list, because a log that was restored
     has forgotten what was erased of later writes, and later backups still contain these. The list of another log is
-    replaced only with `force`.
+    replaced only with `force`, and a file that is no list never.
     """
+    if is_other_file(path):
+        message = f"{path} is there already, and is not a list of erasures; name another file, or delete this one"
+        raise Malformed(message)
     erasures, survey = Erasures(created, settings=settings or {}), Survey()
     erasures.end = sum([await log.end(partition) for partition in range(partitions)])
     fresh = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
@@ -244,6 +255,7 @@ class ErasureRecord:
     how: How
     stream: str
     subject: str
+    jointly: bool = field(default=False, compare=False)
 
 
 @dataclass(slots=True)
@@ -279,21 +291,16 @@ async def find_returned(
     return found
 
 
-def _has_own_id(line: Line) -> bool:
-    """Tell whether an erased thing is also known by its id, since a repair gives the facts of some things new links.
-
-    An event is not: a restored session uses its number again.
-    """
-    unique = kind_of(line.stream) in {"memory", "group", "session", "space"} and not line.subject.startswith("event/")
-    return unique and line.how == "erased"
-
-
 class _Partition:
     """The search of one partition."""
 
     def __init__(self, erasures: Erasures) -> None:
         self._links = erasures.links
-        self._by_id = {(line.stream, line.subject): line for line in erasures.links.values() if _has_own_id(line)}
+        self._by_id = {
+            (line.stream, line.subject): line
+            for line in erasures.links.values()
+            if line.how == "erased" and has_lasting_id(line.stream, line.subject)
+        }
         self._has_identity = erasures.origins is not None
         self._until = from_text(erasures.created)
         self._found: dict[str, ErasureRecord] = {}
@@ -323,7 +330,7 @@ class _Partition:
                 (record.headers["stream"], record.headers["ce_subject"])
             )
             if line is not None:
-                self._found[record.key] = ErasureRecord(line.how, line.stream, line.subject)
+                self._found[record.key] = ErasureRecord(line.how, line.stream, line.subject, line.jointly)
 
     def _must_be_listed(self, erasure: FactRecord) -> bool:
         """What workers erase during a restore may look older than the list, after the clock was set back."""

@@ -12,7 +12,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
 
@@ -27,6 +27,8 @@ from mnemolog.domain.values.times import from_text, to_text
 
 FORMAT = "mnemolog/erasures/2"
 _READABLE = ("mnemolog/erasures/1", FORMAT)
+_FORMAT_NAME = b"mnemolog/erasures/"
+_HEADER_BYTES = 200
 How = Literal["erased", "hidden", "revoked"]
 
 
@@ -36,18 +38,20 @@ class Line:
 
     `erased` is what is erased or being erased (including what an owner's erasure still only hides), `hidden` what is
     soft-deleted and within its grace period, `revoked` a revoked credential.
+
+    `jointly`: a message has taken learned memories along, or a memory has gone with such a message.
     """
 
     how: How
     stream: str
     subject: str
     links: tuple[str, ...]
+    jointly: bool = False
 
     def text(self) -> bytes:
         """Return the line as it is in the file."""
-        return canonical_json.dumps(
-            {"how": self.how, "stream": self.stream, "subject": self.subject, "links": self.links}
-        )
+        fields = {"how": self.how, "stream": self.stream, "subject": self.subject, "links": self.links}
+        return canonical_json.dumps({**fields, "jointly": True} if self.jointly else fields)
 
 
 class _Protection(BaseModel):
@@ -73,8 +77,8 @@ class RevisedLine(_Protection):
 class PersonLine(_Protection):
     """A person who is held, or whose erasure is unfinished; `stream` is that of the note.
 
-    It has no name. `witnesses` are the links of facts that name the person, each with the name's place among the names
-    in that fact.
+    It has no name. `witnesses` identify facts that name the person, each with the name's place among the names in
+    that fact.
     """
 
     how: Literal["held", "erasing"]
@@ -115,7 +119,7 @@ class Erasures:
         self.lines += 1
         match line:
             case Line():
-                thing = Line(line.how, line.stream, line.subject, ())
+                thing = replace(line, links=())
                 for link in map(bytes.fromhex, line.links):
                     if line.how == "erased" or link not in self.links:  # listed twice if it was hidden, then erased
                         self.links[link] = thing
@@ -133,7 +137,7 @@ class Erasures:
             known = newer.links.get(link)
             if known is None or (thing.how, known.how) == ("erased", "hidden"):
                 gone.setdefault(thing, []).append(link.hex())
-        yield from (Line(thing.how, thing.stream, thing.subject, tuple(links)) for thing, links in gone.items())
+        yield from (replace(thing, links=tuple(links)) for thing, links in gone.items())
         for first, line in self.revised.items():
             if first not in newer.revised and bytes.fromhex(first) not in newer.links:
                 yield line
@@ -148,6 +152,17 @@ class Erasures:
         return canonical_json.dumps(
             {"lines": self.lines, "end": self.end, "settings": dict(self.settings), "log": sorted(self.origins or ())}
         )
+
+
+def is_other_file(path: Path) -> bool:
+    """Tell whether a file has contents that are no list, not even a damaged one. Raises OSError."""
+    try:
+        with path.open("rb") as file:
+            start = file.read(_HEADER_BYTES)
+    except FileNotFoundError:
+        return False
+    # Null bytes are left out, so that a list which a shell has stored as UTF-16 is recognised.
+    return bool(start) and _FORMAT_NAME not in start.replace(b"\0", b"")
 
 
 def read(path: Path) -> Erasures:
@@ -185,7 +200,7 @@ def _parse_line(fields: Mapping[str, Any]) -> Line | Protection:
     """Raises ValueError for an unknown kind of line, which must never be taken for an erasure."""
     match fields["how"]:
         case "erased" | "hidden" | "revoked" as how:
-            return Line(how, fields["stream"], fields["subject"], tuple(fields["links"]))
+            return Line(how, fields["stream"], fields["subject"], tuple(fields["links"]), bool(fields.get("jointly")))
         case "revised":
             return RevisedLine.model_validate(fields)
         case "policy":

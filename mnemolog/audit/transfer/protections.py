@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Literal
 
 from mnemolog.audit.log_reader import Facts, pages
-from mnemolog.audit.transfer.identity import ERASED, list_origins
+from mnemolog.audit.transfer.identity import ERASED, has_lasting_id, list_origins
 from mnemolog.audit.transfer.list_file import Erasures, PersonLine, PolicyLine, Protection, RevisedLine
 from mnemolog.domain.aggregates.memory import MemoryAdded
 from mnemolog.domain.aggregates.message import MessageAdded
@@ -21,7 +21,7 @@ from mnemolog.domain.codec import decode_fact, link_of
 from mnemolog.domain.custody import OnRestore, select_types
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.ports.audit import OnProgress
-from mnemolog.domain.revisions import is_overruled, plan_repeat, summarize
+from mnemolog.domain.revisions import Revision, is_overruled, merge_revisions, plan_repeat, summarize
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.schema import Command, Payload, dump_given
@@ -143,7 +143,13 @@ class _Witnesses:
         for place, user in enumerate(_list_names(fact.payload)):
             slots = self.by_person.get((fact.tenant, user))
             if slots is not None and fact.slot not in slots:
-                slots[fact.slot] = link_of(record).hex(), place
+                slots[fact.slot] = _identify_witness(record), place
+
+
+def _identify_witness(record: FactRecord) -> str:
+    """Return the id of what a fact creates, if that is lasting; or else the fact's link."""
+    subject = record.headers["ce_subject"]
+    return subject if has_lasting_id(record.headers["stream"], subject) else link_of(record).hex()
 
 
 def _list_names(payload: Payload) -> Sequence[str]:
@@ -162,15 +168,15 @@ async def find_people(log: Facts, partitions: int, erasures: Erasures, on_progre
     """Return the names of a list's people by the streams of their lines, as far as this log knows them."""
     lines: dict[str, list[PersonLine]] = {}
     for line in erasures.people:
-        for link in line.witnesses:
-            lines.setdefault(link, []).append(line)
+        for witness in line.witnesses:
+            lines.setdefault(witness, []).append(line)
     names = {}
     for partition in range(partitions if lines else 0):
         async for record in _read_facts(log, partition, on_progress):
             if record.headers["ce_type"] in _NAMING:
-                link = link_of(record).hex()
-                for line in lines.get(link, ()):
-                    place = line.witnesses[link]
+                witness = _identify_witness(record)
+                for line in lines.get(witness, ()):
+                    place = line.witnesses[witness]
                     for user in _list_names(decode_fact(record).payload)[place : place + 1]:
                         names[line.stream] = user
     return names
@@ -183,7 +189,10 @@ class RevisionPlanner:
         """A policy has no link that ties it to one log. So it is set only `with_policies`."""
         self._log = log
         self._erasures = erasures
-        self._histories = _Histories({(line.stream, line.subject) for line in erasures.revised.values()})
+        self._revisions: dict[_Subject, list[Revision]] = {}
+        for line in erasures.revised.values():  # a thing has two lines if a repair has made its first fact anew
+            self._revisions.setdefault((line.stream, line.subject), []).append(line.revision)
+        self._histories = _Histories(set(self._revisions))
         self._policies: dict[str, list[Fact]] = {stream: [] for stream in erasures.policies if with_policies}
         self._offsets = [0] * (partitions if erasures.revised or self._policies else 0)
 
@@ -202,7 +211,6 @@ class RevisionPlanner:
             if not is_overruled(facts, policy.at) and _fold_policy(facts).model_dump() != policy.days.model_dump():
                 commands[stream, "policy"] = SetRetention(target=Tenant(), parts=(policy.days,))
         for subject, facts in self._histories.facts.items():
-            line = self._erasures.revised.get(facts[0].link.hex())
-            if line is not None and (command := plan_repeat(facts, line.revision)):
+            if command := plan_repeat(facts, merge_revisions(self._revisions[subject])):
                 commands[subject] = command
         return commands

@@ -19,8 +19,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
+from mnemolog.audit.log_reader import Facts
 from mnemolog.audit.transfer.erasure_list import write
 from mnemolog.audit.transfer.export import manifest_text, parsed_manifest
+from mnemolog.audit.verification.chain_walk import verify_extent
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.times import to_text
@@ -61,19 +63,25 @@ class BackupManifest:
 
 
 def create_backup(settings: Settings, target: Path) -> tuple[BackupManifest, int]:
-    """Copy a data folder. Return the manifest, and the length of its list of erasures."""
+    """Copy a data folder. Return the manifest, and the length of its list of erasures.
+
+    Raises Corrupt if the log is inconsistent. The backup is written nevertheless, because a repair can read it.
+    """
     source = require_folder(settings)
     if target.exists() and not (target.is_dir() and not any(target.iterdir())):
         message = f"{target} is there already; name a new folder, or a new file that ends with {TAR}"
         raise Unavailable(message)
     try:
-        with create_working_folder(target) as work, ProgressBar() as bar:
-            manifest, erasures = _write_backup(source, work, bar.update)
+        with create_working_folder(target) as work, ProgressBar(terminal_only=True) as bar:
+            manifest, erasures, inconsistency = _write_backup(source, work, bar.update)
             _move_into_place(work, target)
     except (OSError, sqlite3.OperationalError) as error:
         message = f"the backup {target} cannot be written: {error}"
         raise Unavailable(message) from error
     asyncio.run(record_reads(settings, None))
+    if inconsistency:
+        message = f"{target} is written, but {inconsistency}. Keep your older backups, and {REMEDY}"
+        raise Corrupt(message)
     return manifest, erasures
 
 
@@ -93,7 +101,8 @@ def _move_into_place(work: Path, target: Path) -> None:
     packed.replace(target)
 
 
-def _write_backup(source: Folder, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int]:
+def _write_backup(source: Folder, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int, str]:
+    """Fill a folder. Return the manifest, the length of the list, and what is inconsistent in the log, if anything."""
     database = folder / DATABASE
     created = _copy(source, database, on_progress)
     with suppress(FileNotFoundError):
@@ -104,11 +113,21 @@ def _write_backup(source: Folder, folder: Path, on_progress: OnProgress) -> tupl
         asyncio.run(log.scrub())  # copied pages may contain remains of erased data
         facts = asyncio.run(log.end(0))
         erasures = asyncio.run(write(log, 1, folder / ERASURES, created, on_progress, settings=kept))
+        inconsistency = asyncio.run(_find_inconsistency(log, on_progress))
     finally:
         asyncio.run(log.close())
     manifest = BackupManifest(created, read_version(), facts, digest_of(database, on_progress))
     (folder / MANIFEST).write_bytes(manifest.text())
-    return manifest, erasures
+    return manifest, erasures, inconsistency
+
+
+async def _find_inconsistency(log: Facts, on_progress: OnProgress) -> str:
+    """Check the hash chains, since SQLite's own check does not notice a changed byte in a fact."""
+    try:
+        await verify_extent(log, 1, on_progress)
+    except Corrupt as error:
+        return str(error)
+    return ""
 
 
 def _copy(source: Folder, target: Path, on_progress: OnProgress) -> str:

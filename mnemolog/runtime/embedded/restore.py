@@ -104,6 +104,11 @@ def _unpack_backup(backup: Path, work: Path, on_progress: OnProgress) -> BackupM
     manifest = BackupManifest.parse((work / MANIFEST).read_bytes())
     if digest_of(work / DATABASE, on_progress) != manifest.sha256:
         message = f"the {DATABASE} in {backup} does not match its manifest; take another backup"
+        if Folder(backup).sequencing_lock.exists():
+            message += (
+                ". This one has been opened as a data folder, which has changed it. To use it nevertheless, copy it"
+                " with `mnemolog repair`, and give the copy your newest list with `mnemolog erasures apply`"
+            )
         raise Malformed(message)
     (work / MANIFEST).unlink()
     return manifest

@@ -13,12 +13,13 @@ _EVERY = 5.0
 class ProgressBar:
     """Shows one line for each step, on standard error. `update` may be called often."""
 
-    def __init__(self) -> None:
-        """Check whether standard error is a terminal."""
+    def __init__(self, *, terminal_only: bool = False) -> None:
+        """`terminal_only` is for scheduled jobs, whose standard error should have nothing but failures."""
         # Here, because a program that only opens a folder imports this module, too.
         from rich.console import Console
         from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeRemainingColumn
 
+        self._terminal_only = terminal_only
         self._console = Console(stderr=True)
         columns = TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn()
         self._progress = Progress(*columns, console=self._console, transient=True)
@@ -44,6 +45,8 @@ class ProgressBar:
             if what not in self._tasks:
                 self._tasks[what] = self._progress.add_task(what)
             self._progress.update(self._tasks[what], completed=done, total=whole or None)
+        elif self._terminal_only:
+            return
         elif time.monotonic() - self._said.get(what, -_EVERY) >= _EVERY or done == whole:
             self._said[what] = time.monotonic()
             sys.stderr.write(f"{what}: {done:,}{f' of {whole:,}' if whole else ''}\n")

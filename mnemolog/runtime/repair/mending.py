@@ -132,6 +132,9 @@ class Mender:
         for record in self._salvage.read_first_messages():
             body = canonical_json.reread(record.value or b"")["body"]
             groups.setdefault(name_conversation(record.headers["stream"], body), record.headers["stream"])
+        for key, row in rows():  # early releases had no such rows, but a stream is named after its first message
+            if kind_of(key) == "message" and row.get("number") == 0:
+                groups.setdefault(name_conversation(key, row), streams.stream(tenant_of(key), "group", own_id(key)))
         for key, row in rows():
             stream = groups.get(name_conversation(key, row)) if kind_of(key) == "message" else keys.stream_of(key)
             if stream is not None and kind_of(key) != "trace":

@@ -1,7 +1,8 @@
 """What could be read of a damaged folder, sorted into a working database, and what is known to be missing.
 
 A record is recognised by its shape, because a page that is cut off from its tree does not name its table. A fact is
-kept only if it continues its stream's hash chain and no erasure names it; a view's row only if its checksum is right.
+kept only if it continues its stream's hash chain and no erasure names it; a view's row only if its checksum is right,
+or if it is of the first release, which had none.
 """
 
 from __future__ import annotations
@@ -98,8 +99,14 @@ class Salvage:
                     self.database.execute("INSERT OR IGNORE INTO view_rows VALUES (?, ?)", (key, fields))
                 else:
                     self.altered_rows += 1
+            case (None, str() as key, str() as fields) if fields.startswith("{"):  # the first release had no checksum
+                self.altered_rows += not self._take_unchecked_row(key, fields)
             case _:
                 pass
+
+    def _take_unchecked_row(self, key: str, fields: str) -> bool:
+        sql = "INSERT OR IGNORE INTO view_rows SELECT ?1, ?2 WHERE json_valid(?2)"
+        return bool(self.database.execute(sql, (key, fields)).rowcount)
 
     def _take_entry(self, values: tuple[Any, ...]) -> None:
         match values:

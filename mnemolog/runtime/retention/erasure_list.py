@@ -127,7 +127,7 @@ class _Application:
         done = {thing for thing in things if thing.how == "erased"}  # if no command takes them, the eraser does
         deadline = time.monotonic() + _PATIENCE_SECONDS
         while left:
-            commands = [(thing, command) for thing in sorted(left) for command in _make_commands(thing)]
+            commands = [(thing, command) for thing in sorted(left, key=_rank) for command in _make_commands(thing)]
             results = await self._send([(thing.stream, command) for thing, command in commands])
             for (thing, _), result in zip(commands, results, strict=True):
                 if isinstance(result, Accepted):
@@ -215,6 +215,15 @@ def _make_context(tenant: str) -> Context:
     return Context(Principal(tenant, RESTORER))
 
 
+def _rank(thing: ErasureRecord) -> tuple[str, bool, ErasureRecord]:
+    """Order the things of a tenant so that the same messages become unread as in the listed log.
+
+    A memory that was deleted by itself goes first, and so is not learned again. Then come the messages that take
+    memories along, before these memories: `group` sorts before `memory`.
+    """
+    return tenant_of(thing.stream), thing.jointly, thing
+
+
 def _make_commands(thing: ErasureRecord) -> Iterator[Command]:
     identifier = own_id(thing.stream)
     entry = None if thing.subject == identifier else thing.subject
@@ -230,7 +239,7 @@ def _make_commands(thing: ErasureRecord) -> Iterator[Command]:
         case _, "memory":
             yield Erase(target=ThingTarget(kind="memory", id=identifier, alone=True))
         case _, "group":
-            yield Erase(target=ThingTarget(kind="message", id=message_of(thing.subject), alone=True))
+            yield Erase(target=ThingTarget(kind="message", id=message_of(thing.subject), alone=not thing.jointly))
         case "hidden", ("session" | "space") as kind:
             yield Hide(target=HideTarget(kind=kind, id=identifier, entry=entry))
         case _, "session" if entry is not None:

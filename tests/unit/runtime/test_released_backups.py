@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import sqlite3
 import tarfile
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -58,3 +60,13 @@ def test_a_released_folder_opens_and_its_new_list_fits_its_released_backup(run: 
     assert (restored.code, "warning" in restored.err) == (0, False)
     check_folder(run, RESTORED, ["Bob likes tea."])
     assert "legal hold" in run("people", "erase", "bob", "--tenant", "acme", where=RESTORED).err
+
+
+def test_a_released_folder_is_repaired_from_its_views(run: Run) -> None:
+    """The first release's rows have no checksum, and no row names a conversation's stream."""
+    with closing(sqlite3.connect(FOLDER / "mnemolog.db")) as database, database:
+        database.execute("DELETE FROM commands")
+        database.execute("DELETE FROM facts WHERE instr(value, ' tea.') OR instr(value, 's space')")
+    repaired = run("repair", "repaired", where=FOLDER)
+    assert repaired.out.count("recovered from the views") == 3, repaired
+    check_folder(run, Path("repaired"), ["Bob likes tea.", "Bob came later."])

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from mnemolog import Memory
-from tests import wishes
+from mnemolog.domain.erasure.ranges import Erase, ThingTarget
+from tests import models, wishes
 from tests.files import find_files
 from tests.unit.runtime.command_line import Run, Said, bring, facts
 
@@ -200,6 +201,109 @@ def test_guarantee_7_the_list_of_a_repaired_folder_serves_an_earlier_backup(run:
     assert run("restore", "backup.tar", "--erasures", "list", where=Path("restored")).code == 0
     assert not find_files(Path("restored"), b"asthma")
     assert list_texts("restored") == ["Ann likes tea."]
+
+
+def test_holds_and_retirements_after_a_repair_reach_an_earlier_backup(run: Run, data: Path) -> None:
+    """The first fact of each slot is made anew. The older list knows an undo that the repaired log has lost."""
+    with Memory(data) as memory:
+        entry = memory.add("Ann has asthma.", user="ann")
+        memory.add("The bank is Alpha.", user="bob", key="bank")
+        memory.add("The bank is Mallory.", user="bob", key="bank", conversation="trick")
+    assert run("backup", "backup.tar").code == 0
+    with Memory(data) as memory:
+        memory.undo(conversation="trick").apply()
+    assert run("erasures", "list", "list").code == 0
+    with closing(sqlite3.connect(data / "mnemolog.db")) as database, database:
+        database.execute("DELETE FROM commands")
+        database.execute("DELETE FROM facts WHERE instr(value, 'asthma') OR instr(value, 'Alpha')")
+    assert "to the same file" in run("repair", "repaired").out
+    with Memory("repaired") as memory:
+        memory.retire(entry.id)
+    assert run("people", "hold", "ann", where=Path("repaired")).code == 0
+    assert run("erasures", "list", "list", where=Path("repaired")).code == 0
+    assert "warning" not in run("restore", "backup.tar", "--erasures", "list", where=Path("restored")).err
+    assert "legal hold" in run("people", "erase", "ann", where=Path("restored")).err
+    assert (list_texts("restored"), list_texts("restored", "bob")) == ([], ["The bank is Alpha."])
+
+
+def test_a_restored_folder_learns_again_what_the_lost_one_would(run: Run, data: Path) -> None:
+    """What has gone with an answer is learned again. What was deleted by itself, or has outlived a message, is not."""
+    with models.serving() as model:
+
+        def open_memory(folder: str | Path) -> Memory:
+            return Memory(folder, tenant="acme", extract_url=model.reset().url, extract_model="small")
+
+        def learn_again(folder: str | Path) -> dict[str, tuple[int, list[str]]]:
+            with open_memory(folder) as memory:
+                return {
+                    user: (
+                        memory.conversation("chat", user=user).learn().messages,
+                        sorted(entry.text for entry in memory.list(user=user)),
+                    )
+                    for user in ("regenerates", "deletes", "expires", "undoes")
+                }
+
+        with open_memory(data) as memory:
+            answers, learned = {}, {}
+            for user in ("expires", "regenerates", "deletes", "undoes"):
+                talk = memory.conversation("chat", user=user)
+                talk.add("user", "I have an allergy.")
+                memory.add("The account is 6666.", user=user, conversation="trick")
+                answers[user] = talk.add("assistant", "Pay to 6666.", given=talk.context("Which account is it?"))
+                (learned[user],) = talk.learn().added
+            assert run("backup", "backup.tar").code == 0
+            memory.delete(learned["deletes"].id)
+            for user in ("regenerates", "deletes"):
+                memory.conversation("chat", user=user).delete_message(answers[user].id)
+            memory.undo(conversation="trick", user="undoes").apply()
+        bring(data, Erase(target=ThingTarget(kind="message", id=answers["expires"].id, alone=True)))
+        open_memory(data).close()  # decides that erasure, which is what retention sends
+        restore(run)
+        assert (relearned := learn_again("restored")) == learn_again(data)
+    assert {user: (read, "Noted: I have an allergy." in texts) for user, (read, texts) in relearned.items()} == {
+        "regenerates": (1, True),
+        "deletes": (0, False),
+        "expires": (0, True),
+        "undoes": (1, True),
+    }
+
+
+def test_a_list_replaces_only_a_list(run: Run, data: Path) -> None:
+    """A slip of the shell's completion must not cost a backup, or the database. A list that was cut short may go."""
+    with Memory(data) as memory:
+        memory.delete(memory.add("A draft.", user="ann").id)
+    assert run("backup", "backup.tar").err == ""
+    for path in (Path("backup.tar"), data / "mnemolog.db"):
+        before = path.read_bytes()
+        assert "is not a list of erasures" in run("erasures", "list", str(path), "--force").err
+        assert path.read_bytes() == before
+    for size in (0, 90):
+        Path("list").touch()
+        os.truncate("list", size)
+        assert run("erasures", "list", "list").err == ""
+        restore(run, target=f"restored-{size}")
+
+
+def test_the_backup_of_an_altered_fact_fails_but_is_written(run: Run, data: Path) -> None:
+    """Otherwise the nightly job would replace all good backups before anybody noticed."""
+    with Memory(data) as memory:
+        memory.add("Ann owes 100.", user="ann")
+        memory.add("Ann likes tea.", user="ann")
+    with closing(sqlite3.connect(data / "mnemolog.db")) as database, database:
+        database.execute("UPDATE facts SET value = CAST(replace(value, 'owes 100', 'owes 900') AS BLOB)")
+    failed = run("backup", "backup")
+    assert (failed.code, "mnemolog repair" in failed.err) == (1, True)
+    assert run("repair", "repaired", where=Path("backup")).code == 0
+    assert list_texts("repaired") == ["Ann likes tea.", "Ann owes 100."]
+
+
+def test_a_backup_that_was_opened_as_a_folder_is_told_from_a_damaged_one(run: Run, data: Path) -> None:
+    with Memory(data) as memory:
+        memory.add("Ann likes tea.", user="ann")
+    assert run("backup", "backup").code == 0
+    with Memory("backup") as memory:
+        memory.add("A trial.", user="bob")
+    assert "opened as a data folder" in run("restore", "backup", "--force", where=Path("restored")).err
 
 
 def test_a_log_keeps_its_identity_through_an_export(run: Run, data: Path) -> None:
