@@ -174,7 +174,9 @@ def _recover_facts(settings: Settings, salvage: Salvage, report: RepairReport) -
     views_intact = not (salvage.altered_rows or report.damaged_frames or tables & {"view_rows", SCHEMA})
     unnamed = sum(salvage.count_empty_ordinals().values())
     mender = Mender(salvage, settings.rules(), now(), views_intact=views_intact)
-    report.streams = mender.mend(salvage.find_missing_versions(), set(replayed))
+    # Without the index, the last facts of any stream may be gone. After a lost frame, its rows may be the older ones.
+    doubtful = mender.list_viewed_streams() if index_damaged and not report.damaged_frames else set()
+    report.streams = mender.mend(salvage.find_missing_versions(), doubtful.union(replayed))
     report.unnamed_facts = max(0, unnamed - sum(len(loss.versions) or 1 for loss in report.streams))
     mender.close_gaps()
     if report.damaged_pages and next(chain(salvage.read_log(), salvage.read_commands()), None) is None:

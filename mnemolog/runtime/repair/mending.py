@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import secrets
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Any, Literal
 
 from mnemolog.domain.aggregates import message
@@ -36,6 +37,7 @@ ACTOR = "operator/repair"
 _NO_COMMAND = Command(target=Target(), parts=())
 _TEMPORARY_VERSIONS = 1 << 40
 """Stand-ins have their ordinal plus this as their version, until their stream is numbered anew."""
+_STREAMS_AT_ONCE = 100_000
 Outcome = Literal["recovered", "incomplete", "lost", "erased"]
 
 
@@ -62,14 +64,10 @@ class Mender:
         self._views_intact = views_intact
         self._ordinals: dict[int, set[int]] = {}
 
-    def mend(self, missing: Mapping[str, set[int]], replayed: set[str]) -> list[StreamLoss]:
-        """Mend streams that lack versions, that only the views know, or that were `replayed` to another state."""
+    def mend(self, missing: Mapping[str, set[int]], doubtful: set[str]) -> list[StreamLoss]:
+        """Mend streams that lack versions, that only the views know, or that are `doubtful` and differ from them."""
         damaged = missing.keys() | self._find_orphaned_streams()
-        rows = {
-            stream: own_rows
-            for stream, own_rows in self._collect_rows(damaged | replayed).items()
-            if stream in damaged or (own_rows and self._differs(stream, own_rows))
-        }
+        rows = self._collect_rows(damaged | set(self._select_differing(doubtful - damaged)))
         openings: list[Opening] = []
         for stream, own_rows in rows.items():
             opened = stand_ins.list_opened(map(decode_fact, self._salvage.read_stream(stream)))
@@ -107,8 +105,17 @@ class Mender:
                 self._salvage.remove_stream(stream)
                 self._salvage.put_fact(*_renumber(stream, [record]))
 
-    def _differs(self, stream: str, rows: Mapping[str, Row]) -> bool:
-        return any(stand_ins.make_changes(stream, map(decode_fact, self._salvage.read_stream(stream)), rows))
+    def list_viewed_streams(self) -> set[str]:
+        """Return the streams that have a row in the views."""
+        return {stream for stream, _, _ in self._locate_rows()}
+
+    def _select_differing(self, doubtful: set[str]) -> Iterator[str]:
+        left = iter(doubtful)
+        while batch := set(islice(left, _STREAMS_AT_ONCE)):
+            for stream, rows in self._collect_rows(batch).items():
+                facts = map(decode_fact, self._salvage.read_stream(stream))
+                if rows and any(stand_ins.make_changes(stream, facts, rows)):
+                    yield stream
 
     def _judge(self, stream: str, versions: set[int], records: list[FactRecord], rows: Mapping[str, Row]) -> Outcome:
         if versions & self._salvage.find_erased_versions(stream):

@@ -175,6 +175,18 @@ def test_the_state_survives_the_loss_of_any_page_of_facts(tmp_path: Path, seed: 
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+def test_the_views_make_up_for_facts_that_are_lost_with_their_index(tmp_path: Path, seed: int) -> None:
+    """Nothing in the log then shows that a stream had another fact, such as the one that deleted it."""
+    original, dice = tmp_path / "original", random.Random(seed)
+    asyncio.run(write_history(original, seed, ROUNDS, keep_commands=False))
+    pages = list_pages(original)
+    for page in pages["facts", "leaf"][-4:]:
+        repaired, report = repair_damaged_copy(original, overwrite_pages(dice, page, *pages["facts_key", "leaf"]))
+        assert report.end_unknown
+        check_state_is_back(original, repaired)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
 def test_after_wide_damage_the_report_names_what_differs(tmp_path: Path, seed: int) -> None:
     """A tenth of all pages is gone, so that log, index and views lose parts at once."""
     original, dice = tmp_path / "original", random.Random(seed)
