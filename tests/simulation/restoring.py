@@ -171,11 +171,20 @@ class RestoringWorld(World):
             writes = [fact.payload for fact in histories[identifier] if is_write(fact)]
             known = [fact.payload.content for fact in backed_up[identifier] if is_write(fact)]
             if writes and getattr(writes[-1], "undo", None) and writes[-1].content in known:
-                assert row["content"] == writes[-1].content or row.get("retired") == "undone", "an undone text is back"
+                out_of_sight = row.get("retired") == "undone" or has_lost_its_key(row, restored.values(), world.now)
+                assert row["content"] == writes[-1].content or out_of_sight, "an undone text is back"
         for tenant in ("acme", "bolt"):
             policies = [await StoreQueries(one.store, one.partitions).policy(tenant) for one in (self, world)]
             for days in ("memory_days", "message_days"):
                 assert len({(policy or {}).get(days) for policy in policies}) == 1, "the retention policy"
+
+
+def has_lost_its_key(row, rows, now):
+    """Tell whether a memory has expired and another has its key. An undo cannot make such a memory current again."""
+    if not row.get("key") or not 0 < (row.get("expires") or 0) <= now:
+        return False
+    rivals = (other for other in rows if other is not row and not other.get("retired"))
+    return any(all(other.get(name) == row[name] for name in ("agent", "invoker", "key")) for other in rivals)
 
 
 def is_write(fact):
