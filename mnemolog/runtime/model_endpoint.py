@@ -53,8 +53,15 @@ class Reply(NamedTuple):
     body: Any
     retry_after: float | None
 
+    @property
+    def exceeds_quota(self) -> bool:
+        """Whether the request is larger than a whole minute's quota, so that no waiting helps."""
+        return self.status == HTTPStatus.TOO_MANY_REQUESTS and "request too large" in self.text.lower()
+
     def choose_pause(self, earlier_pauses: int) -> float | None:
         """Return the seconds to wait before the request is repeated, or None if the reply does not ask for that."""
+        if self.exceeds_quota:
+            return None
         limited = self.status == HTTPStatus.TOO_MANY_REQUESTS
         if self.retry_after is not None and (limited or self.status in _OVERLOADED):
             return max(self.retry_after, _SHORTEST_PAUSE_SECONDS)
@@ -158,7 +165,7 @@ def _find_error(body: Any) -> Json | None:
             return {"message": message}
         case {"error": dict(error)} | [{"error": dict(error)}] | {"choices": [{"error": dict(error)}, *_]}:
             return error
-        case {"choices": [{"finish_reason": "error"}, *_]}:
+        case {"choices": [{"finish_reason": "error" | "insufficient_system_resource"}, *_]}:
             return {"message": "the provider has failed"}
         case {"choices": [{"finish_reason": "content_filter"}, *_]}:
             return {"code": HTTPStatus.FORBIDDEN.value, "type": "content_filter"}

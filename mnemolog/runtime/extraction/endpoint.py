@@ -37,7 +37,9 @@ _REMEMBERED_MODELS = 1_000
 _MAYBE_AN_OPTION = frozenset({400, 413, 422, 500, 501})
 _MAYBE_THE_TEXT = frozenset({400, 403, 406, 422, 451})
 _OVERFLOW = re.compile(r"context[_ ](size|length|window)|too long|too many tokens|tokens.{0,30} exceed", re.IGNORECASE)
-_BEYOND_QUOTA = re.compile(r"request too large", re.IGNORECASE)
+_SYSTEM_ROLE = re.compile(
+    r"(system|developer)\W{1,2}(role|message|instruction|prompt)|'system'|must alternate", re.IGNORECASE
+)
 _LIMIT = re.compile(r"max_(completion_|output_|new_)?tokens|maxOutputTokens")
 _FORMAT = re.compile(r"response_format|json_schema|json_object|grammar|structured output", re.IGNORECASE)
 _NEXT_FORMAT = {"json_schema": "json_object", "json_object": ""}
@@ -50,6 +52,7 @@ class _Dialect(NamedTuple):
     temperature: bool = True
     limit_name: str = "max_tokens"
     answer_tokens: int | None = _ANSWER_TOKENS
+    system_role: bool = True
 
     def adapt(self, reply: Reply) -> Iterator[_Dialect]:
         """Yield what may be tried after a refusal, the likeliest first."""
@@ -61,6 +64,8 @@ class _Dialect(NamedTuple):
             return
         if self.temperature and "temperature" in reply.text:
             yield self._replace(temperature=False)
+        if self.system_role and _SYSTEM_ROLE.search(reply.text):
+            yield self._replace(system_role=False)
         if _LIMIT.search(reply.text):
             if self.answer_tokens == _ANSWER_TOKENS:
                 yield self._replace(limit_name="max_completion_tokens")
@@ -145,6 +150,8 @@ class ChatEndpoint:
                 dialect = dialect._replace(answer_tokens=_THINKING_TOKENS)
                 continue
             if not completion.cut:
+                if not completion.text.strip():  # So answer both an overloaded provider and a model that declines.
+                    return _Failure("its answer is empty", refused=True)
                 self._remember(model, dialect)
             return completion
 
@@ -155,7 +162,7 @@ class ChatEndpoint:
         while True:
             reply = await self._endpoint.post_async(request)
             pause = reply.choose_pause(pauses)
-            if pause is None or _is_too_long(reply):
+            if pause is None:
                 return reply
             if pause > patience or pauses == _MOST_PAUSES:
                 reason = self._endpoint.explain(reply, [prompt.question])
@@ -187,20 +194,21 @@ def open_reader(settings: Settings) -> Reader:
 
 def _is_too_long(reply: Reply) -> bool:
     """Tell whether a request is larger than the model's window, or than a whole minute's quota."""
-    if reply.status == HTTPStatus.TOO_MANY_REQUESTS:
-        return bool(_BEYOND_QUOTA.search(reply.text))
     overflows = reply.status in _MAYBE_AN_OPTION and bool(_OVERFLOW.search(reply.text))
-    return overflows or reply.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
+    return overflows or reply.exceeds_quota or reply.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
 
 
 def _build_request(model: str, prompt: Prompt, dialect: _Dialect, *, vary: bool) -> Json:
-    turns = [("system", prompt.instructions)]
+    turns = []
     for question, answer in prompt.examples:
         turns += [("user", question), ("assistant", answer)]
-    request: Json = {
-        "model": model,
-        "messages": [{"role": role, "content": text} for role, text in (*turns, ("user", prompt.question))],
-    }
+    turns.append(("user", prompt.question))
+    if dialect.system_role:
+        turns.insert(0, ("system", prompt.instructions))
+    else:
+        turns[0] = "user", f"{prompt.instructions}\n\n{turns[0][1]}"
+    messages = [{"role": role, "content": text} for role, text in turns]
+    request: Json = {"model": model, "messages": messages, "stream": False}  # Some routers stream unless told not to.
     if dialect.answer_tokens:
         request[dialect.limit_name] = dialect.answer_tokens
     if dialect.temperature:
@@ -221,12 +229,25 @@ def _read_completion(request: Json, reply: Reply, meter: Meter) -> _Completion |
             meter.tokens += _estimate_tokens(request, reply.text)
     match reply.body:
         case {"choices": [{"message": dict(message)} as choice, *_]}:
-            content = message.get("content") or ""
-            if isinstance(content, list):
-                content = "".join(str(part.get("text", "")) for part in content if isinstance(part, dict))
-            return _Completion(str(content), cut=choice.get("finish_reason") == "length")
+            return _Completion(_find_answer(message), cut=choice.get("finish_reason") == "length")
         case _:
             return None
+
+
+def _find_answer(message: Json) -> str:
+    """Return a message's content, or the JSON that a server has put elsewhere while it enforced the schema."""
+    content = message.get("content") or ""
+    if isinstance(content, list):
+        content = "".join(str(part.get("text", "")) for part in content if isinstance(part, dict))
+    if str(content).strip():
+        return str(content)
+    match message:
+        case {"tool_calls": [{"function": {"arguments": str(arguments)}}]}:
+            return arguments
+        case {"reasoning_content": str(thoughts)} | {"reasoning": str(thoughts)} if thoughts.lstrip().startswith("{"):
+            return thoughts
+        case _:
+            return ""
 
 
 def _estimate_tokens(request: Json, answer: str) -> int:

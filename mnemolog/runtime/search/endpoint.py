@@ -44,7 +44,8 @@ _REFUSALS_TO_HALVE = 2
 _REFUSALS_TO_BLAME = 6
 _STEP_SECONDS = 0.1
 _LONGEST_REST_SECONDS = 8.0
-_MAYBE_TOO_LONG = frozenset({400, 413, 422, 500})
+_SMALL_BATCH_SECONDS = 600.0
+_MAYBE_TOO_LONG = frozenset({400, 413, 422, 429, 500})
 _MAYBE_MISNAMED = frozenset({400, 401, 403, 404})
 
 _Result = TypeVar("_Result")
@@ -121,6 +122,7 @@ class EndpointEmbedder:
         )
         self._outcomes = _Outcomes()
         self._batch_windows = _BATCH_WINDOWS
+        self._small_batches_until = 0.0
         self._limited_until = 0.0
         self._limits_in_a_row = 0
         self._outage = ""
@@ -168,7 +170,8 @@ class EndpointEmbedder:
                 for window, vector in zip(batch, vectors, strict=True):
                     call.vectors[window] = vector
                     call.outcomes.put(window, vector)
-                self._batch_windows = min(2 * self._batch_windows, _BATCH_WINDOWS)
+                if time.monotonic() >= self._small_batches_until:
+                    self._batch_windows = min(2 * self._batch_windows, _BATCH_WINDOWS)
                 continue
             yield from self._probe(call)
             if len(batch) == 1:
@@ -220,8 +223,9 @@ class EndpointEmbedder:
         try:
             reply = yield from _post_in_steps(self._endpoint, request)
         except NoReply as error:
-            if error.reached:  # A slow server may manage fewer texts in time.
-                self._batch_windows = max(len(batch) // 2, 1)
+            if error.reached and len(batch) > 1:  # A slow server may manage fewer texts in time.
+                self._batch_windows = len(batch) // 2
+                self._small_batches_until = time.monotonic() + _SMALL_BATCH_SECONDS
             raise self._report_outage(str(error)) from None
         pause = reply.choose_pause(self._limits_in_a_row)
         if pause is None:
@@ -256,7 +260,12 @@ class EndpointEmbedder:
         if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
             return None
         try:
-            by_index = {item.get("index", at): item["embedding"] for at, item in enumerate(reply.body["data"])}
+            items = reply.body["data"]
+            # Some servers leave out an index of 0, and some number nothing.
+            numbered = any(item.get("index") for item in items)
+            by_index = {
+                (item.get("index") or 0) if numbered else at: item["embedding"] for at, item in enumerate(items)
+            }
             rows = np.asarray_chkfinite([by_index[at] for at in range(count)], dtype=np.float32)
             _, dimension = rows.shape
         except (ValueError, LookupError, TypeError, AttributeError):

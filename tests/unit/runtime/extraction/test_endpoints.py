@@ -51,6 +51,8 @@ def refuse(model, when, error, status=400, **headers):
         (lambda body: "max_tokens" in body, {"message": "not 'max_tokens', but 'max_completion_tokens'"}),
         (lambda body: body["response_format"]["type"] == "json_schema", "this response_format is unavailable"),
         (lambda body: "response_format" in body, "bad request"),
+        (lambda body: body["messages"][0]["role"] == "system", "Developer instruction is not enabled for this model"),
+        (lambda body: body.get("stream") is not False, "a stream of events"),
     ],
 )
 def test_a_refused_option_is_not_sent_again(model, read, when, error):
@@ -100,6 +102,36 @@ def test_the_answer_is_found_in_what_surrounds_it(model, read, content):
     assert read() == ["Likes tea."]
 
 
+def test_a_model_without_a_system_role_gets_the_instructions_from_the_user(model, read):
+    refuse(model, lambda body: body["messages"][0]["role"] == "system", "System role not supported")
+    read()
+    (_, refused), (_, accepted) = model.asked
+    assert accepted["messages"][0]["content"].startswith(refused["messages"][0]["content"])
+    assert (accepted["messages"][1:], accepted["response_format"]) == (
+        refused["messages"][2:],
+        refused["response_format"],
+    )
+
+
+def answer_with(model, **message):
+    body = json.dumps({"choices": [{"message": {"content": "", **message}, "finish_reason": "stop"}]}).encode()
+    model.says = lambda request: models.written(request, 200, body)
+
+
+@pytest.mark.parametrize(
+    "message", [{"reasoning_content": GOOD}, {"reasoning": GOOD}, {"tool_calls": [{"function": {"arguments": GOOD}}]}]
+)
+def test_an_answer_is_found_outside_an_empty_content(model, read, message):
+    answer_with(model, **message)
+    assert read() == ["Likes tea."]
+
+
+def test_a_draft_among_thoughts_is_no_answer(model, read):
+    answer_with(model, reasoning_content=f"Perhaps {GOOD}? No.")
+    with pytest.raises(ModelUnavailable, match="empty"):
+        read()
+
+
 def test_a_model_that_thinks_gets_more_tokens(model, read):
     model.says = lambda one: models.said(one, *((GOOD,) if one.body["max_tokens"] > 4_000 else (None, "length")))
     assert read() == ["Likes tea."]
@@ -142,6 +174,12 @@ FAILURES = {
     "guardrail": (403, {"error": {"code": 403}}, TextRefused),
     "guardrail behind a router": (200, {"error": {"code": 403}}, TextRefused),
     "filter": (200, {"choices": [{"message": {}, "finish_reason": "content_filter"}]}, TextRefused),
+    "empty": (200, {"choices": [{"message": {"content": None}, "finish_reason": "stop"}]}, TextRefused),
+    "overloaded": (
+        200,
+        {"choices": [{"message": {"content": '{"mem'}, "finish_reason": "insufficient_system_resource"}]},
+        ModelUnavailable,
+    ),
     "cannot load": (500, {"error": "model requires more system memory"}, ModelUnavailable),
     "provider": (200, {"choices": [{"message": {"content": ""}, "finish_reason": "error"}]}, ModelUnavailable),
 }

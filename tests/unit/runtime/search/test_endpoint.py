@@ -118,6 +118,46 @@ def test_a_rate_limit_repeats_only_its_request_and_a_small_quota_shrinks_the_bat
     assert endpoint.embedded == ["mnemolog", *texts]
 
 
+@pytest.mark.parametrize("indexes", [(0, 0), (None, None), (None, 1)])
+def test_vectors_without_numbers_are_taken_in_their_order(endpoint, indexes):
+    embedder = connect(endpoint)
+    vectors = HashingEmbedder().embed(["tea", "rum"])
+    data = [{"index": index, "embedding": vector.tolist()} for index, vector in zip(indexes, vectors, strict=True)]
+    endpoint.body = json.dumps({"data": data}).encode()
+    assert np.allclose(embedder.embed(["tea", "rum"]), vectors, atol=1e-6)
+
+
+def test_a_request_beyond_the_whole_quota_is_divided_instead_of_repeated(endpoint):
+    embedder = connect(endpoint)
+
+    def judge(texts):
+        too_large = len("".join(texts)) > 100
+        endpoint.body = b'{"error": {"message": "Request too large on tokens per min"}}' if too_large else None
+        return 429 if too_large else None
+
+    endpoint.judge = judge
+    texts = [*(f"text number {n}" for n in range(20)), "".join(map(str, range(90)))]
+    embedder.embed(texts)
+    assert "".join(text for text in endpoint.embedded if text != "mnemolog") == "".join(texts)
+
+
+def test_batches_stay_small_for_a_server_that_cannot_finish_large_ones(endpoint, monkeypatch):
+    monkeypatch.setattr("mnemolog.runtime.search.endpoint._LONGEST_REST_SECONDS", 0)
+    embedder = connect(endpoint)
+
+    def break_off(texts):
+        if len(texts) > 8:
+            raise ConnectionError
+
+    def embed_again():
+        with suppress(Unready):
+            return embedder.embed([f"text number {n}" for n in range(80)])
+
+    endpoint.judge = break_off
+    until(embed_again)
+    assert [len(request["input"]) for _, request in endpoint.requests] == [1, 32, 16, *10 * [8]]
+
+
 def test_what_was_paid_for_before_an_outage_is_not_sent_again(endpoint):
     embedder = connect(endpoint)
     texts = [f"text number {n}" for n in range(70)]
