@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -33,6 +34,7 @@ _ROLES = {
 _NO_SPEAKERS = {"info", "warning", "error", "observation", "function_call", "function_call_output", "tool_call"}
 _TOOL_FIELDS = ("tool_calls", "toolCalls", "function_call")
 _UNSEEN = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
+_THOUGHTS = re.compile(r"\A\s*(?:<think>.*?</think>|<thinking>.*?</thinking>|:::thinking\b.*?:::)", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +91,11 @@ def extract_text(content: object) -> str:
             return extract_text(content.get("parts") or content.get("text") or content.get("value"))
         case _:
             return ""
+
+
+def strip_thoughts(answer: str) -> str:
+    """Return an answer without the thoughts at its beginning, which a chat program folds away."""
+    return _THOUGHTS.sub("", answer).strip()
 
 
 def find_role(fields: Fields) -> str | None:

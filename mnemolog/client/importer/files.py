@@ -28,7 +28,7 @@ _PORTAL_FOLDER = "User Online Activity"
 _PORTAL_CHATS = "Conversations_"
 _PORTAL_UPLOADS = re.compile(r"Files_.*-files-\d+")
 """OpenAI's Privacy Portal packs ChatGPT's export and the person's uploads into archives within an archive."""
-_READ_ERRORS = (OSError, EOFError, RuntimeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
+_READ_ERRORS = (OSError, EOFError, RuntimeError, UnicodeDecodeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
 """RuntimeError is zipfile's word for a password, and for a compression that it does not know."""
 _TOO_LARGE = f"it unpacks to more than {MAX_UNPACKED >> 30} GiB of text; unpack it yourself, and import the result"
 

@@ -77,20 +77,28 @@ class ExportedMemory:
 
 @dataclass(frozen=True, slots=True)
 class Skipped:
-    """Things that are no visible text, such as pictures and tool calls; a file that is no export; an unknown role."""
+    """Things that are no visible text, such as pictures and tool calls; a file that is no export; an unknown role.
+
+    `origin` is that of a notes file without notes.
+    """
 
     count: int = 1
     file: str = ""
     role: str = ""
     cause: SkipCause = "unseen"
+    origin: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Something that cannot be imported: where it is, and why. A `summary` is about things that were `Skipped`."""
+    """Something that cannot be imported: where it is, and why. A `summary` is about things that were `Skipped`.
+
+    `origin` is that of a notes file that could not be read to its end.
+    """
 
     detail: str
     summary: bool = False
+    origin: str = ""
 
 
 class Record(NamedTuple):

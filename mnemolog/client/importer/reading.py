@@ -20,6 +20,7 @@ from mnemolog.client.importer.fields import (
     explain_skip,
     find_name,
     find_role,
+    hash_text,
 )
 from mnemolog.client.importer.files import NOTES, TABLES, ExportFile, find_files
 from mnemolog.client.importer.items import Chat, ExportedMemory, Item, Problem, Record, Skipped
@@ -81,12 +82,16 @@ def read_exports(
         for path, files in exports.items():
             understood = False
             addresses = _read_addresses(files)
+            with_chats = {file.path.parent.parent for file in files if file.path.parent.name == "chats"}
             for file in files:
+                if file.path.name == gemini_cli.PROMPT_LOG and file.path.parent in with_chats:
+                    yield Skipped(0, file.label)
+                    continue
                 tally = _Tally()
                 source = Source(file.path.stem, day_first, addresses.get(file.path.parent, {}))
                 for item in _read_file(file, read_blocks(file), source):
                     tally.add(item)
-                    yield Problem(f"{file.label}: {item.detail}") if isinstance(item, Problem) else item
+                    yield replace(item, detail=f"{file.label}: {item.detail}") if isinstance(item, Problem) else item
                 understood |= tally.understood
                 if tally.understood or file.named:
                     yield from (Problem(f"{file.label}: {loss}", summary=True) for loss in tally.explain_losses())
@@ -147,8 +152,7 @@ def _read_file(file: ExportFile, blocks: Iterator[bytes], source: Source) -> Ite
     suffix = file.path.suffix.lower()
     try:
         if suffix in NOTES:
-            lines = (text_files.check_line(line, number) for number, line in enumerate(text_files.lines(blocks), 1))
-            yield from markdown.read_notes(lines, source.stem, str(Path(file.label.removesuffix(".gz")).resolve()))
+            yield from _read_notes(file, blocks, source)
         elif suffix == ".zst":
             yield Problem("it is packed with Zstandard; unpack a copy with `zstd -d`, and import that")
         elif suffix in TABLES:
@@ -157,6 +161,17 @@ def _read_file(file: ExportFile, blocks: Iterator[bytes], source: Source) -> Ite
             yield from read_records(JsonStream(text_files.decode_blocks(blocks)), source)
     except Malformed as error:
         yield Problem(str(error))
+
+
+def _read_notes(file: ExportFile, blocks: Iterator[bytes], source: Source) -> Iterator[Item]:
+    path = str(Path(file.label.removesuffix(".gz")).resolve())
+    lines = (text_files.check_line(line, number) for number, line in enumerate(text_files.lines(blocks), 1))
+    notes = markdown.read_notes(lines, source.stem, path)
+    try:
+        yield next(notes, Skipped(0, origin=hash_text(path)))
+        yield from notes
+    except Malformed as error:
+        yield Problem(str(error), origin=hash_text(path))
 
 
 def read_records(records: Iterable[Record | Problem], source: Source) -> Iterator[Item]:

@@ -103,13 +103,15 @@ def import_items(
     writer = _Writer(memory, write=write)
     report = writer.report
     owners = Owners(user, from_user)
-    read_whole = True
+    unreadable = set()
     for item in owners.assign(items):
         if isinstance(item, Problem):
             report.add_problem(item.detail)
-            read_whole = False
+            unreadable.add(item.origin)
         elif isinstance(item, Skipped):
             report.add_skipped(item)
+            if item.origin and user:
+                writer.add_origin(user, agent or AGENT, item.origin)
         elif isinstance(item, Chat):
             writer.add_chat(item, agent or AGENT)
         elif isinstance(item, ExportedPerson):
@@ -118,8 +120,7 @@ def import_items(
             writer.add_memory(replace(item, agent=agent or item.agent or AGENT))
     writer.flush_memories()
     writer.finish_people()
-    if read_whole:  # Otherwise a note that seems to be gone may only be unreadable.
-        writer.retire_stale_notes()
+    writer.retire_stale_notes(unreadable)
     for problem in owners.list_problems():
         report.add_problem(problem)
     report.notices += owners.list_notices()[:MAX_LISTED]
@@ -133,7 +134,8 @@ class _Writer:
         self._names: dict[tuple[str, str], _Names] = {}
         self._pending: dict[tuple[str, str, str], tuple[str, Row]] = {}
         self._retired: dict[tuple[str, str], set[str | None]] = {}
-        self._notes: set[tuple[str, str, str]] = set()
+        self._notes: defaultdict[tuple[str, str, str], set[str]] = defaultdict(set)
+        self._moved: dict[str, tuple[Entry, ExportedMemory]] = {}
         self._origins: set[tuple[str, str, str]] = set()
         self._superseded: list[Entry] = []
         self._projects: dict[str, dict[str, str]] = {}
@@ -221,14 +223,17 @@ class _Writer:
                 return name, new
         raise AssertionError
 
+    def add_origin(self, user: str, agent: str, origin: str) -> None:
+        self._origins.add((user, agent, origin))
+
     def add_memory(self, item: ExportedMemory) -> None:
         identity = item.user, item.agent, item.key
         place = f"memory {item.key[:100]!r}"
         if identity in self._pending or len(self._pending) == _BATCH:
             self.flush_memories()
         if item.former_key:
-            self._notes.add(identity)
-            self._origins.add((item.user, item.agent, item.metadata[ORIGIN]))
+            self._notes[identity].add(item.metadata[ORIGIN])
+            self.add_origin(item.user, item.agent, item.metadata[ORIGIN])
         has_expired = item.expires is not None and datetime.fromisoformat(item.expires) <= datetime.now(UTC)
         self.report.memories += 1
         self.report.expired += has_expired
@@ -245,6 +250,8 @@ class _Writer:
         keys = [key for key in dict.fromkeys((item.key, item.former_key)) if key]
         stored = next(filter(None, (self._find_memory(item, key) for key in keys)), None)
         if stored is not None and not has_expired and _is_same(stored, item):
+            if item.former_key and stored.metadata.get(ORIGIN) != item.metadata[ORIGIN] and not _is_corrected(stored):
+                self._moved[stored.id] = stored, item
             return None
         if _is_corrected(stored) if stored else self._is_retired(item, keys):
             self.report.kept += not has_expired
@@ -280,14 +287,26 @@ class _Writer:
             if not (after := page.next):
                 return
 
-    def retire_stale_notes(self) -> None:
+    def retire_stale_notes(self, unreadable: set[str]) -> None:
         """Retire the notes that their files no longer have, unless somebody has corrected them here."""
+        self._follow_moved_notes()
         stale = {entry.id: entry for entry in self._superseded}
         for user, agent, origin in self._origins:
+            if origin in unreadable:  # A note that seems to be gone may stand after the damage.
+                continue
             for entry in self._list_memories(user=user, agent=agent, where={ORIGIN: origin}):
                 if (user, agent, entry.key) not in self._notes and not _is_corrected(entry):
                     stale[entry.id] = entry
         self._retire(list(stale.values()))
+
+    def _follow_moved_notes(self) -> None:
+        """Give each note to the file in which it was last seen, so that a change of that file can retire it."""
+        for entry, note in self._moved.values():
+            has_moved = entry.metadata.get(ORIGIN) not in self._notes[note.user, note.agent, note.key]
+            if has_moved and self._write and self._memory is not None:
+                metadata = note.metadata | {IMPORTED_VERSION: entry.version + 1}
+                with suppress(Conflict, NotFound):
+                    self._memory.update(entry.id, metadata=metadata, expected=entry.version)
 
     def _retire(self, entries: Sequence[Entry]) -> None:
         for entry in entries:

@@ -75,7 +75,10 @@ def gemini(name, kind, text, **more):
 def pack(members):
     with zipfile.ZipFile(packed := io.BytesIO(), "w", zipfile.ZIP_DEFLATED) as archive:
         for name, content in members.items():
-            archive.writestr(name, content if isinstance(content, str | bytes) else json.dumps(content))
+            member = zipfile.ZipInfo(name)  # Its time is fixed, so that seeded damage is the same in each run.
+            archive.writestr(
+                member, content if isinstance(content, str | bytes) else json.dumps(content), zipfile.ZIP_DEFLATED
+            )
     return packed.getvalue()
 
 
@@ -487,6 +490,16 @@ def test_an_administrators_export_of_open_webui_needs_the_account(read):
         ("Allergies\n---\nNuts.\n\n- Has a pen", ["Allergies: Nuts.", "Allergies: Has a pen"]),
         ("Never run:\n\n```\n# all\n\n- rm\n```", ["Never run: ```\n# all\n\n- rm\n```"]),
         ("To do:\n# Later\n- Sleep", ["To do:", "Later: Sleep"]),
+        ("# Rules\n**Never push.**\n## Ann eats no meat\n## Empty", ["Rules: Never push.", "Rules: Ann eats no meat"]),
+        ("## About the cat\n### Food\nFish", ["About the cat / Food: Fish"]),
+        ("**Allergies**\n- Nuts\n- Figs\n\nLikes:\n- Tea", ["Allergies: Nuts", "Allergies: Figs", "Likes: Tea"]),
+        ("**Avoid**:\nMilk\n\nHas a cat.", ["Avoid: Milk", "Has a cat."]),
+        ("**Work**\n\nA nurse.\n\nAt night.", ["Work: A nurse.", "Work: At night."]),
+        ("## C#\n- Tabs\n## Go ##\n- Vet", ["C#: Tabs", "Go: Vet"]),
+        ("<!-- For example:\n\n- Likes cats\n-->\n- Tea\n\n<!-- Rum", ["Tea", "<!-- Rum"]),
+        ("```make``` builds.\n# Food\n- Tea", ["```make``` builds.", "Food: Tea"]),
+        ("````\n```\n<!-- a -->\n````\n# Food\n- Tea", ["````\n```\n<!-- a -->\n````", "Food: Tea"]),
+        ("- ```sh\n  make\n  ```\n- Tea", ["```sh\n  make\n  ```", "Tea"]),
     ],
 )
 def test_a_note_keeps_its_headings_and_its_introduction(read, notes, texts):
@@ -507,6 +520,58 @@ def test_notes_follow_their_file_and_leave_corrections_and_other_files_alone(mem
     assert import_notes("Bonn") == (1, 1, ["Bonn", "Elsewhere", "Green tea"])
     assert import_notes("Bonn") == (0, 0, ["Bonn", "Elsewhere", "Green tea"])
     assert import_items(memory, read(b"- K\xf6ln\n- Bonn", "MEMORY.md"), user=user).retired == 0
+
+
+def test_notes_follow_a_renamed_or_emptied_file_also_beside_a_damaged_one(memory, user, tmp_path):
+    def import_folder():
+        import_items(memory, read_exports([tmp_path]), user=user)
+        return list_memories(memory, user)
+
+    (tmp_path / "broken.json").write_text("[{")
+    (tmp_path / "old.md").write_text("- Bonn\n- Tea")
+    import_folder()
+    renamed = (tmp_path / "old.md").rename(tmp_path / "new.md")
+    assert import_folder() == ["Bonn", "Tea"]
+    renamed.write_text("- Ulm\n- Tea")
+    (tmp_path / "shared.md").write_text("- Tea")
+    assert import_folder() == ["Tea", "Ulm"]
+    renamed.write_text("# My own notes")
+    assert import_folder() == ["Tea"]
+    (tmp_path / "shared.md").write_text("")
+    assert import_folder() == []
+
+
+@pytest.mark.parametrize("rewrite", ["list", "lines and list", "lines and patch"])
+def test_a_compressed_gemini_session_is_read_as_it_was_seen(read, rewrite):
+    context = gemini("context", "user", [{"text": "<session_context>\nLinux\n</session_context>"}])
+    texts = ["Port?", "8443", "Sure?", "Yes", "Sure?", "Yes"]
+    seen = [gemini(f"m{n}", ("user", "gemini")[n % 2], text) for n, text in enumerate(texts)]
+    history = [
+        gemini("summary", "user", "<state_snapshot>Ports</state_snapshot>"),
+        gemini("receipt", "gemini", "Got it. Thanks for the additional context!"),
+        *({**message, "id": f"copy of {message['id']}", "timestamp": "2025-01-01T00:00:00Z"} for message in seen[4:]),
+    ]
+    listed = {"$set": {"messages": [context, *history]}}
+    patch = {"$patch": {"removeIds": [message["id"] for message in seen]}}
+    changes = {"list": [listed], "lines and list": [*history, listed], "lines and patch": [*history, patch]}[rewrite]
+    rows = [{"sessionId": "s", "projectHash": "p"}, {"$set": {"messages": [context]}}, *seen, *changes]
+    rows += [gemini("cancelled", "user", "Oops"), listed, gemini("last", "user", "Thanks")]
+    session = read(rows, "session.jsonl")[-1]
+    assert [(message.text, message.created) for message in session.messages] == [(t, AT) for t in (*texts, "Thanks")]
+    assert list_texts(read([*rows, {"$rewindTo": "copy of m4"}], "session.jsonl")) == texts[:4]
+
+
+def test_geminis_log_of_prompts_doubles_nothing(read):
+    log = [{"sessionId": "s", "messageId": 0, "type": "user", "message": "Port?", "timestamp": "2024-07-23T10:29:59Z"}]
+    session, texts = SAMPLES["gemini.jsonl"]
+    assert list_texts(read(pack({"p/logs.json": log, "p/chats/s.jsonl": render("l", session)}), "tmp.zip")) == texts
+
+
+@pytest.mark.parametrize("text", ["<think>Or 80?</think>\n8443", ":::thinking\nOr 80?\n:::\n8443"])
+def test_folded_thoughts_leave_answers_but_not_questions(read, text):
+    tree = {"messagesTree": [librechat("a", "0", "Ann", text, librechat("b", "a", "Helper", text))]}
+    flat = {"chat": {"messages": [{"role": role, "content": text} for role in ("user", "assistant")]}}
+    assert list_texts(read([tree, flat])) == [text, "8443", text, "8443"]
 
 
 def test_notes_of_an_earlier_release_get_their_headings_unless_they_were_changed_here(memory, user, read):
@@ -586,6 +651,11 @@ def test_an_archive_within_an_archive_has_the_same_limits(read, monkeypatch, cha
     monkeypatch.setattr(files, "_DIRECTORY_BYTES", 10_000)
     with pytest.raises(Malformed, match=reason):
         read(pack(portal(chats)), "export.zip")
+
+
+def test_a_damaged_name_in_an_archive_is_a_problem(read):
+    damaged = pack({"ä.md": "- Tea"}).replace("ä".encode(), b"\xcb\xcb", 1)
+    assert "cannot be read" in read(damaged, "notes.zip")[0].detail
 
 
 def test_a_damaged_archive_within_an_archive_gives_items_or_an_error(read):

@@ -2,13 +2,27 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from mnemolog.client.importer.fields import Fields, Source, as_dict, as_list, build_chat, find_name, parse_message
+from mnemolog.client.importer.fields import (
+    Fields,
+    Source,
+    as_dict,
+    as_list,
+    build_chat,
+    extract_text,
+    find_name,
+    parse_message,
+)
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
+PROMPT_LOG = "logs.json"
+"""The file beside the folder `chats` that has the prompts once more, with other times."""
 _ROLES = {"user": "user", "gemini": "assistant"}
 _FILE_CONTENTS = "\n--- Content from referenced files ---"
+_CONTEXTS = ("<session_context>", "<hook_context>")
+_SUMMARY_RECEIPT = "Got it. Thanks for the additional context!"
 
 
 def begins(record: Fields) -> bool:
@@ -23,7 +37,7 @@ def find_chat(record: Fields) -> str | None:
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
-    """Yield each session in its last state."""
+    """Yield each session as the person saw it."""
     starts = [number for number, row in enumerate(rows) if begins(row)]
     for start, end in zip(starts, [*starts[1:], len(rows)], strict=True):
         about, messages = _replay(rows[start:end])
@@ -37,20 +51,78 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 def _replay(rows: Sequence[Fields]) -> tuple[Fields, list[Fields]]:
     """Return the header and the messages after all changes. A later line with the same id replaces a message."""
     about: Fields = {}
-    messages: dict[str, Fields] = {}
+    transcript = _Transcript()
     for row in rows:
         if "$rewindTo" in row:
-            while messages and messages.popitem()[0] != row["$rewindTo"]:
-                pass
+            transcript.rewind(find_name(row, "$rewindTo"))
+        elif "$patch" in row:
+            transcript.forget({str(name) for name in as_list(as_dict(row["$patch"]).get("removeIds"))})
         elif "id" in row and not begins(row):
-            messages[find_name(row, "id")] = row
+            transcript.messages[find_name(row, "id")] = row
         else:
             change = row if begins(row) else as_dict(row.get("$set"))
             about = {**about, **change}
             if "messages" in change:
                 listed = map(as_dict, as_list(change["messages"]))
-                messages = {find_name(message, "id") or str(n): message for n, message in enumerate(listed)}
-    return about, list(messages.values())
+                transcript.set_history(
+                    {find_name(message, "id") or str(n): message for n, message in enumerate(listed)}
+                )
+    return about, list(transcript.messages.values())
+
+
+class _Transcript:
+    """The messages that the person saw, by their ids, while Gemini CLI rewrites the history of its model."""
+
+    def __init__(self) -> None:
+        self.messages: dict[str, Fields] = {}
+        self._forgotten: set[str] = set()
+
+    def rewind(self, first: str) -> None:
+        """Take back a message and all after it."""
+        while self.messages and self.messages.popitem()[0] != first:
+            pass
+
+    def set_history(self, history: dict[str, Fields]) -> None:
+        """Note that the model has only these messages from now on."""
+        for name, message in history.items():
+            self.messages.setdefault(name, message)
+        self.forget(self.messages.keys() - history.keys())
+
+    def forget(self, names: set[str]) -> None:
+        """Note that messages leave the model's history. Only those at its end are taken back."""
+        names = (names & self.messages.keys()) - self._forgotten
+        while self.messages and next(reversed(self.messages)) in names:
+            names.remove(self.messages.popitem()[0])
+        if names:
+            self._merge_copies(names)
+            self._forgotten |= names & self.messages.keys()
+
+    def _merge_copies(self, removed: set[str]) -> None:
+        """What the model keeps is often written again with new ids and times. Give these ids to the originals."""
+        originals = defaultdict(list)
+        later: list[tuple[str, tuple[str, str]]] = []
+        for name, message in self.messages.items():
+            text = _clean_text(extract_text(message.get("content"))).strip()
+            if name in removed:
+                originals[find_name(message, "type"), text].append(name)
+                later = []
+            elif text:
+                later.append((name, (find_name(message, "type"), text)))
+        copies = {originals[content].pop(): name for name, content in reversed(later) if originals[content]}
+        if 2 * len(copies) > len(later):  # Otherwise somebody has only said the same twice.
+            copy_names = set(copies.values())
+            self.messages = {
+                copies.get(name, name): message for name, message in self.messages.items() if name not in copy_names
+            }
+
+
+def _clean_text(text: str) -> str:
+    is_for_the_model = text.lstrip().startswith(_CONTEXTS) or text == _SUMMARY_RECEIPT or _is_summary(text)
+    return "" if is_for_the_model else text.partition(_FILE_CONTENTS)[0]
+
+
+def _is_summary(text: str) -> bool:
+    return "<state_snapshot>" in text and text.rstrip("`\n ").endswith("</state_snapshot>")
 
 
 def _parse_visible(message: Fields, source: Source) -> ExportedMessage | Skipped:
@@ -59,4 +131,4 @@ def _parse_visible(message: Fields, source: Source) -> ExportedMessage | Skipped
         return Skipped()
     content = message.get("displayContent") or message.get("content")
     fields = {"role": role, "content": content, "timestamp": message.get("timestamp")}
-    return parse_message(fields, source, lambda text: text.partition(_FILE_CONTENTS)[0])
+    return parse_message(fields, source, _clean_text)

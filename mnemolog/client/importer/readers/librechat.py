@@ -12,6 +12,7 @@ from mnemolog.client.importer.fields import (
     build_chat,
     find_name,
     parse_message,
+    strip_thoughts,
     trace_branch,
 )
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
@@ -60,4 +61,4 @@ def _parse_visible(message: Fields, source: Source) -> ExportedMessage | Skipped
         "text": message.get("text"),
         "created": message.get("createdAt"),
     }
-    return parse_message(fields, source, str.strip)
+    return parse_message(fields, source, strip_thoughts if fields["role"] == "assistant" else str.strip)

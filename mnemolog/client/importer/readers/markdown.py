@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import groupby
+from operator import attrgetter
 
 from mnemolog.client.importer.fields import hash_text
 from mnemolog.client.importer.items import ORIGIN, ExportedMemory
@@ -15,19 +17,44 @@ from mnemolog.client.importer.items import ORIGIN, ExportedMemory
 _HEADING = re.compile(r"(#{1,6})\s+(.*)|\*\*([^*]+)\*\*:?$")
 _UNDERLINE = re.compile(r"(={3,}|-{3,})$")
 _BULLET = re.compile(r"(?:[-*+•]|\d{1,3}[.)])\s+")
-_RULE = re.compile(r"[-*_=]{3,}$|<!--.*-->$")
+_RULE = re.compile(r"[-*_=]{3,}$")
+_FENCE = re.compile(rf"\s*(?P<bullet>{_BULLET.pattern})?(?P<fence>`{{3,}}(?=[^`]*$)|~{{3,}})")
+_CLOSING_HASHES = re.compile(r" #{1,6}$")
 _FIELD = re.compile(r"[\w-]+:")
 _BOLD_LEVEL = 7
+_STATEMENT_WORDS = 3
 _COLONS = (":", "\uff1a")
 _SENTENCE_ENDS = (".", "!", "?", "\u3002", "\uff01", "\uff1f")
 _LONGEST_LEAD_CHARACTERS = 300
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class _Section:
+    """The headings over some blocks, by level. `name` is the last one before them, which a note's former key has."""
+
+    headings: dict[int, str] = field(default_factory=dict)
+    name: str = ""
+
+    @property
+    def level(self) -> int:
+        return max(self.headings, default=0)
+
+    def open(self, level: int, heading: str, name: str) -> _Section:
+        """Return the section that a heading begins after this one."""
+        return _Section(
+            {outer: text for outer, text in self.headings.items() if outer < level} | {level: heading}, name
+        )
+
+    def close(self) -> _Section:
+        """Return this section without its innermost heading."""
+        return _Section({outer: text for outer, text in self.headings.items() if outer < self.level}, self.name)
+
+
 @dataclass(slots=True)
 class _Block:
-    """A paragraph or an item, with its headings by level. One that is `attached` has no empty line before it."""
+    """A paragraph or an item. One that is `attached` has no empty line before it."""
 
-    headings: dict[int, str]
+    section: _Section
     is_item: bool = False
     attached: bool = False
     lines: list[str] = field(default_factory=list)
@@ -38,7 +65,7 @@ class _Block:
 
     def find_lead(self, following: _Block) -> str:
         """Return the words with which this block introduces the next one, if it does."""
-        if self.is_item or following.headings is not self.headings:
+        if self.is_item or following.section is not self.section:
             return ""
         lead = self.text if len(self.text) <= _LONGEST_LEAD_CHARACTERS else self.lines[-1]
         announces = lead.rstrip("*_").endswith(_COLONS)
@@ -48,13 +75,13 @@ class _Block:
 
 def read_notes(lines: Iterable[str], name: str, origin: str) -> Iterator[ExportedMemory]:
     """Yield the notes, each known by its text. `origin` tells their file from others of the same `name`."""
-    for block, lead in _attach_leads(block for block in _split_blocks(_skip_front_matter(lines)) if block.text):
-        headings = list(block.headings.values())
-        labels = [label.rstrip(" #:\uff1a")[:_LONGEST_LEAD_CHARACTERS] for label in (*headings, lead) if label]
+    for block, lead in _attach_leads(_settle_sections(_split_blocks(_mark_code(_skip_front_matter(lines))))):
+        headings = [_CLOSING_HASHES.sub("", heading) for heading in block.section.headings.values()]
+        labels = [label.rstrip(" :\uff1a")[:_LONGEST_LEAD_CHARACTERS] for label in (*headings, lead) if label]
         text = f"{' / '.join(labels)}: {block.text}" if labels else block.text
-        section = headings[-1] if headings else ""
+        section = headings[-1].removesuffix(":") if headings else ""
         metadata = {"source": name, ORIGIN: hash_text(origin)} | ({"section": section} if section else {})
-        former_key = f"notes/{hash_text(section + block.text)}"
+        former_key = f"notes/{hash_text(block.section.name + block.text)}"
         yield ExportedMemory(f"notes/{hash_text(text)}", text, metadata=metadata, former_key=former_key)
 
 
@@ -67,7 +94,7 @@ def _attach_leads(blocks: Iterator[_Block]) -> Iterator[tuple[_Block, str]]:
         new_lead = block.find_lead(following) if following else ""
         if lead or new_lead != block.text:
             yield block, lead
-        list_goes_on = following and block.is_item and following.is_item and following.headings is block.headings
+        list_goes_on = following and block.is_item and following.is_item and following.section is block.section
         lead = lead if list_goes_on else new_lead
         block = following
 
@@ -85,39 +112,90 @@ def _skip_front_matter(lines: Iterable[str]) -> Iterator[str]:
     yield from rest
 
 
-def _split_blocks(lines: Iterable[str]) -> Iterator[_Block]:
-    block = _Block({})
-    fenced = after_gap = False
+def _mark_code(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
+    """Yield each line, and whether it belongs to a fenced block of code. Comments become empty lines."""
+    fence = ""
+    comment: list[str] = []
     for line in lines:
-        fence = line.lstrip().startswith(("```", "~~~"))
-        if not line and not fenced:
+        if fence:
+            yield line, True
+            if line.lstrip().startswith(fence) and not line.lstrip().strip(fence[0]):
+                fence = ""
+        elif comment or line.startswith("<!--"):
+            comment.append(line)
+            if "-->" in line:
+                comment = []
+                yield line.partition("-->")[2].strip(), False
+        else:
+            opening = _FENCE.match(line)
+            fence = opening["fence"] if opening else ""
+            yield line, bool(opening and not opening["bullet"])
+    yield from ((line, False) for line in comment)  # It was never closed, so it is text.
+
+
+def _split_blocks(lines: Iterable[tuple[str, bool]]) -> Iterator[_Block]:
+    block = _Block(_Section())
+    after_gap = False
+    for line, is_code in lines:
+        if not line and not is_code:
             after_gap = True
             continue
         # What is indented after an empty line still belongs to its item.
         continues = not after_gap or (block.is_item and line[0].isspace())
-        is_code = fenced or fence
-        fenced ^= fence
         heading = None if is_code else _HEADING.match(line)
         bullet = None if is_code else _BULLET.match(line)
         if heading:
             yield block
-            block = _open_section(block, len(heading[1] or "") or _BOLD_LEVEL, heading[2] or heading[3] or "")
+            name = heading[2] or heading[3] or ""
+            colon = ":" if heading[3] and line.endswith(":") else ""
+            block = _Block(block.section.open(len(heading[1] or "") or _BOLD_LEVEL, name + colon, name))
         elif continues and not is_code and not block.is_item and len(block.lines) == 1 and _UNDERLINE.match(line):
-            block = _open_section(block, 1 if line[0] == "=" else 2, block.text)
+            block = _Block(block.section.open(1 if line[0] == "=" else 2, block.text, block.text))
         elif bullet:
             yield block
-            block = _Block(block.headings, is_item=True, attached=not after_gap, lines=[line[bullet.end() :]])
+            block = _Block(block.section, is_item=True, attached=not after_gap, lines=[line[bullet.end() :]])
         elif not is_code and _RULE.match(line):
             yield block
-            block = _Block(block.headings)
+            block = _Block(block.section)
         elif continues:
             block.lines += ["", line] if after_gap else [line]
         else:
             yield block
-            block = _Block(block.headings, lines=[line])
+            block = _Block(block.section, lines=[line])
         after_gap = False
     yield block
 
 
-def _open_section(before: _Block, level: int, heading: str) -> _Block:
-    return _Block({outer: text for outer, text in before.headings.items() if outer < level} | {level: heading})
+def _settle_sections(blocks: Iterable[_Block]) -> Iterator[_Block]:
+    """Yield the blocks that have text, and the headings that are statements with nothing under them."""
+    bare = _Section()
+    for section, members in groupby(blocks, key=attrgetter("section")):
+        if section.level <= bare.level:
+            yield from _recover_statement(bare)
+        bare = section
+        for block in _end_bold_label(section, (block for block in members if block.text)):
+            bare = _Section()
+            yield block
+    yield from _recover_statement(bare)
+
+
+def _recover_statement(bare: _Section) -> Iterator[_Block]:
+    heading = bare.headings.get(bare.level, "")
+    is_statement = heading.endswith(_SENTENCE_ENDS) or len(heading.split()) >= _STATEMENT_WORDS
+    if bare.level > 1 and is_statement and not heading.endswith(_COLONS):
+        yield _Block(bare.close(), lines=[heading])
+
+
+def _end_bold_label(section: _Section, blocks: Iterable[_Block]) -> Iterator[_Block]:
+    """Yield a section's blocks. A bold line that introduces one list or paragraph is no heading of what follows it."""
+    outer = section.close()
+    first = None
+    has_ended = False
+    for block in blocks:
+        if first is None:
+            first = block
+        elif section.level == _BOLD_LEVEL and first.is_item:
+            has_ended |= not block.is_item
+        elif section.level == _BOLD_LEVEL:
+            has_ended = section.headings[_BOLD_LEVEL].endswith((*_COLONS, *_SENTENCE_ENDS))
+        yield replace(block, section=outer) if has_ended else block

@@ -14,6 +14,7 @@ from mnemolog.client.importer.fields import (
     build_chat,
     find_name,
     parse_message,
+    strip_thoughts,
     trace_branch,
 )
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
@@ -55,4 +56,5 @@ def _find_nodes(chat: Fields) -> dict[str, Fields]:
 def _parse_visible(message: Fields, source: Source) -> ExportedMessage | Skipped:
     answers = [item.get("content") for item in map(as_dict, as_list(message.get("output"))) if item.get("role")]
     fields = {**message, "content": message.get("content") or answers}
-    return parse_message(fields, source, lambda text: _FOLDED.sub("", text).strip())
+    clean = strip_thoughts if message.get("role") == "assistant" else str.strip
+    return parse_message(fields, source, lambda text: clean(_FOLDED.sub("", text)))
