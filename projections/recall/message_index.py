@@ -1,7 +1,8 @@
 """Keep one owner's `MessageTable` up to date with the view, and embed its messages in the background.
 
-1. Nothing happens before the owner's first search. Later ones read only the new messages.
-2. If a message was erased, the table is thrown away and read again; the stored vectors of the others stay.
+1. Nothing happens before the owner's first search. That one loads the stored blocks, and makes those that are missing.
+   Later ones read only the new messages.
+2. If a message was erased, the table is thrown away and loaded again. Only that message's block has to be made anew.
 3. The newest messages are embedded first. A process that is killed loses one lot; its next search goes on from there.
 """
 
@@ -11,21 +12,22 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from operator import itemgetter
 
 import numpy as np
 
-from mnemolog.domain.ports.storage import Scope, Store
+from mnemolog.domain.ports.storage import Scope, Span, Store
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.projections.recall.message_table import MessageTable
+from mnemolog.projections.recall.message_table import MessageTable, make_block_fields, quantise_vectors
 from mnemolog.projections.recall.message_vectors import STORED_FLOAT, TOKENS, VECTOR, MessageVectors
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
+from mnemolog.projections.words.blocks import BLOCK_ROWS, Block, BlockShelf, Entry
 
 _log = logging.getLogger(__name__)
 _FEW = 16
 _LOT, _LOT_BYTES = 32, 16_000
 _READ = 1_000
+_VECTORS = "vectors"
 
 
 class MessageIndex:
@@ -34,6 +36,7 @@ class MessageIndex:
     def __init__(self, store: Store, vectors: MessageVectors, partition: int, scope: Scope) -> None:
         self._store, self._vectors, self._partition, self._scope = store, vectors, partition, scope
         self._index = keys.by_owner("messages", *scope)
+        self._shelf = BlockShelf(store, partition, self._index)
         self._lock = asyncio.Lock()
         self._embedding: asyncio.Task[None] | None = None
         self._hidden_below = 0
@@ -45,8 +48,11 @@ class MessageIndex:
         """Times never fall, but may be equal. Only the position in the slot tells which rows are new."""
         self._count = 0
         """How many rows were read, also those that are not searched."""
+        self._count_at_load = 0
         self._loaded = 0
         """Up to which position stored vectors were looked for."""
+        self._without_vector_block: dict[Span, slice] = {}
+        """The spans of the table's blocks whose vectors are not known to be in a block, with their positions."""
 
     @property
     def size(self) -> int:
@@ -73,31 +79,58 @@ class MessageIndex:
         """Provide the table with all messages that there are now. Meanwhile, nobody else changes it."""
         async with self._lock:
             if not await self._read_new():
-                await self._read_new()
+                await self._load()
             yield self._table
 
     async def _read_new(self) -> bool:
-        """Add the new messages to the table. If any of the others is gone, clear it and return False."""
-        store, partition, scope = self._store, self._partition, self._scope
-        hidden_below = (await erased_owners(store, [partition], scope.tenant)).get((scope.agent, scope.invoker), 0)
-        page = await store.page(partition, self._index, after=(self._last_time, "") if self._count else None)
-        new = sorted((row for _, _, row in page if row["ordinal"] > self._last_ordinal), key=itemgetter("ordinal"))
-        # Counted afterwards, so that messages that are added meanwhile cannot look like erased ones.
-        lost = await store.count(partition, self._index) < self._count + len(new)
-        if self._count and (lost or hidden_below > self._hidden_below):
-            self._clear()
-            return False
-        self._hidden_below = hidden_below
-        if new:
-            rows = [row for row in new if row["ordinal"] >= hidden_below]
-            try:
-                await asyncio.to_thread(self._table.extend, rows)
-            except BaseException:
-                self._clear()  # after a cancellation, the thread goes on changing that table
-                raise
-            self._last_time, self._last_ordinal = page[-1][0], new[-1]["ordinal"]
-            self._count += len(new)
-        return True
+        """Add the new messages to the table. If they are many, or another one is gone, clear it and return False."""
+        store, partition = self._store, self._partition
+        if self._count and await store.count(partition, self._index) <= self._count_at_load + BLOCK_ROWS:
+            hidden_below = await self._read_hidden_below()
+            page = await store.page(partition, self._index, after=(self._last_time, ""))
+            new = [entry for entry in page if entry[2]["ordinal"] > self._last_ordinal]
+            # Counted afterwards, so that messages that are added meanwhile cannot look like erased ones.
+            is_whole = await store.count(partition, self._index) >= self._count + len(new)
+            if is_whole and hidden_below <= self._hidden_below:
+                await self._extend(new)
+                return True
+        self._clear()
+        return False
+
+    async def _load(self) -> None:
+        """Fill the empty table. While an erasure hides some of the owner's messages, stored blocks are not used."""
+        self._hidden_below = hidden_below = await self._read_hidden_below()
+        blocks, newest = await self._shelf.load_words(
+            lambda rows: make_block_fields([row for row in rows if row["ordinal"] >= hidden_below]),
+            stored=not hidden_below,
+        )
+        if blocks:
+            self._table = await asyncio.to_thread(MessageTable, [block.fields for block in blocks])
+        end = 0
+        for span, fields in blocks:
+            start, end = end, end + len(fields["ids"])
+            if end > start and not hidden_below:
+                self._without_vector_block[span] = slice(start, end)
+            self._count += span.rows
+            self._last_time = span.last + 1
+        await self._extend(newest)
+        self._count_at_load = self._count
+
+    async def _extend(self, entries: Sequence[Entry]) -> None:
+        if not entries:
+            return
+        rows = [row for _, _, row in entries]
+        try:
+            await asyncio.to_thread(self._table.extend, [row for row in rows if row["ordinal"] >= self._hidden_below])
+        except BaseException:
+            self._clear()  # after a cancellation, the thread goes on changing that table
+            raise
+        self._last_time, self._last_ordinal = entries[-1][0], max(row["ordinal"] for row in rows)
+        self._count += len(rows)
+
+    async def _read_hidden_below(self) -> int:
+        tenant, agent, invoker = self._scope
+        return (await erased_owners(self._store, [self._partition], tenant)).get((agent, invoker), 0)
 
     # ---- vectors; a `table` is the open one --------------------------------------------------------------------------
 
@@ -109,12 +142,20 @@ class MessageIndex:
         return any(await self._store.attachments(self._partition, VECTOR, sample))
 
     async def load_vectors(self, table: MessageTable) -> None:
-        """Read the stored vectors of the messages that are new in the table."""
-        while places := range(self._loaded, min(self._loaded + _READ, len(table))):
-            _set_vectors(
-                table, places, await self._vectors.read(self._partition, VECTOR, self.make_keys(table, places))
-            )
-            self._loaded = places.stop
+        """Read the stored vectors of the messages that are new in the table, and put complete ones into blocks."""
+        seal, lacking = self._vectors.seal, self._without_vector_block
+        if lacking and not self._loaded:
+            async for span, fields in self._shelf.read(_VECTORS, seal):
+                if span in lacking:
+                    table.set_vectors(lacking.pop(span), fields["codes"], fields["scales"])
+        unread = (self._loaded + np.flatnonzero(~table.embedded[self._loaded :])).tolist()
+        for start in range(0, len(unread), _READ):
+            places = unread[start : start + _READ]
+            vectors = await self._vectors.read(self._partition, VECTOR, self.make_keys(table, places))
+            _set_vectors(table, places, vectors)
+        self._loaded = len(table)
+        for span in [span for span, positions in lacking.items() if table.embedded[positions].all()]:
+            await self._shelf.write(_VECTORS, Block(span, table.get_vectors(lacking.pop(span))), seal)
 
     async def read_tokens(self, table: MessageTable, places: Sequence[int]) -> dict[int, bytes]:
         """Return the token vectors of those messages that have them."""
@@ -161,4 +202,5 @@ class MessageIndex:
 
 def _set_vectors(table: MessageTable, places: Sequence[int], vectors: Sequence[bytes | None]) -> None:
     if found := {place: vector for place, vector in zip(places, vectors, strict=True) if vector}:
-        table.set_vectors(list(found), np.frombuffer(b"".join(found.values()), STORED_FLOAT).reshape(len(found), -1))
+        matrix = np.frombuffer(b"".join(found.values()), STORED_FLOAT).reshape(len(found), -1)
+        table.set_vectors(list(found), *quantise_vectors(matrix))

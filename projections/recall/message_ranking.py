@@ -30,7 +30,7 @@ from mnemolog.projections.recall.token_vectors import match_tokens
 from mnemolog.projections.recall.topic import Topic, mark_periods
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.scoring import Scores
-from mnemolog.projections.words.terms import normalize_text
+from mnemolog.projections.words.terms import hash_text, normalize_text
 
 _ROUNDING = 1e-6
 
@@ -48,13 +48,16 @@ class MessageRanking:
         encoding = encoding if table.embedded.any() else None
         self._query = weigh_query(encoding, table.texts) if encoding else None
         self._readable = max(encoding.readable, WEIGHTS.least_readable) if encoding else 0.0
-        self._identical = table.hash == hash(question.text)
+        self._identical = table.hash == hash_text(question.text)
         self._trust = min(len(table) / WEIGHTS.full_priors, 1.0) ** 0.5
         self._recent = table.find_recent(question)
         self._in_period = mark_periods(table.time, topic.periods)
 
         words = table.texts.scores(question.text)
-        cosines = table.cosines(self._query.vector) if self._query else None
+        # One scan serves the weighted query, which ranks, and the plain one, which tells what is relevant.
+        cosines = plain = None
+        if self._query and encoding:
+            cosines, plain = table.cosines(self._query.vector, encoding.vector)
         own = score_text(words, cosines, table.embedded, ~self._recent, WEIGHTS.message_meaning * self._readable)
         self._text = standardise(own + self._trust * score_neighbours(table, own))
         priors = self._trust * (score_speaker(table, question.text) + score_form(table, question))
@@ -69,7 +72,8 @@ class MessageRanking:
             matched |= self._in_period
             self._wanted &= self._in_period | (not question.for_prompt)
         elif question.for_prompt and question.threshold != 0:
-            self._evidence = gather_evidence(table, question.text, topic.subject, encoding)
+            is_readable = encoding is not None and encoding.readable >= WEIGHTS.readable
+            self._evidence = gather_evidence(table, question.text, topic.subject, plain if is_readable else None)
         model_limits = encoding.limits if encoding else NO_LIMITS
         self._limits = model_limits if question.threshold is None else Limits(question.threshold, question.threshold)
         self._scores: Scores = np.where(matched, scores, -np.inf)
@@ -149,11 +153,9 @@ class MessageRanking:
         return merged, further
 
 
-def gather_evidence(table: MessageTable, query: str, subject: Sequence[str], encoding: Encoding | None) -> Evidence:
+def gather_evidence(table: MessageTable, query: str, subject: Sequence[str], cosines: Scores | None) -> Evidence:
     """Return what speaks for each message."""
-    cosines = np.full(len(table), np.nan)
-    if encoding is not None and encoding.readable >= WEIGHTS.readable:
-        cosines = np.where(table.embedded, table.cosines(encoding.vector), np.nan)
+    cosines = np.full(len(table), np.nan) if cosines is None else np.where(table.embedded, cosines, np.nan)
     shares_rare_word = find_rare_words(table, subject)
     shares_word = find_shared_words(table, subject) if np.isnan(cosines).any() else shares_rare_word
     previous = table.neighbours[PREVIOUS]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import itemgetter
 from typing import Any
 
 import numpy as np
@@ -13,14 +14,20 @@ from mnemolog.domain.ports.storage import Row
 from mnemolog.domain.speech import extract_speech
 from mnemolog.projections.recall.query import fold_text
 from mnemolog.projections.recall.wording import QUESTION_MARKS
-from mnemolog.projections.words.scoring import TermIndex
+from mnemolog.projections.words.blocks import Fields
+from mnemolog.projections.words.scoring import TermIndex, make_postings
+from mnemolog.projections.words.terms import hash_text
 
 Mask = NDArray[np.bool_]
 Places = NDArray[np.intp]
 
 NONE = -1
 PREVIOUS, NEXT = 0, 2
-_ROW_BYTES = 300
+_ROW_BYTES = 200
+_LARGEST_CODE = 127
+_SCANNED_ROWS = 256
+"""Vectors that are widened to floats at once, so that they stay in the processor's cache."""
+_COLUMNS = ("number", "time", "length", "hash", "folded_hash", "by_assistant", "asks")
 
 
 def label_text(row: Row, speech: str) -> str:
@@ -28,24 +35,63 @@ def label_text(row: Row, speech: str) -> str:
     return f"{row['name']}: {speech}" if row.get("name") else speech
 
 
+def make_block_fields(rows: Sequence[Row]) -> Fields:
+    """Return what a block keeps of consecutive messages."""
+    columns, texts = _make_columns(rows)
+    return {**columns, **make_postings(texts)}
+
+
+def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
+    """Return the columns of those messages that have speech, and their texts as they are indexed."""
+    rows = sorted(rows, key=itemgetter("ordinal"))
+    last_numbers = {row["group"]: row["number"] for row in rows}
+    spoken = [(row, speech) for row in rows if (speech := extract_speech(row))]
+    rows, speeches = [row for row, _ in spoken], [speech for _, speech in spoken]
+    texts = [label_text(row, speech) for row, speech in spoken]
+    groups: dict[str, int] = {}
+    names: dict[str, int] = {}
+    columns = {
+        "conversation": np.array([_assign_number(groups, row["group"]) for row in rows], np.int32),
+        "speaker": np.array([_assign_number(names, row.get("name", "")) for row in rows], np.int32),
+        "number": np.array([row["number"] for row in rows], np.int64),
+        "time": np.array([row.get("said", row["created"]) for row in rows], np.int64),
+        "length": np.array([len(speech.encode()) for speech in speeches], np.int32),
+        "hash": np.array([hash_text(speech) for speech in speeches], np.int64),
+        "folded_hash": np.array([hash_text(fold_text(text)) for text in texts], np.int64),
+        "by_assistant": np.array([row["role"] == "ASSISTANT" for row in rows], bool),
+        "asks": np.array([any(mark in speech for mark in QUESTION_MARKS) for speech in speeches], bool),
+    }
+    lists = {"ids": [row["id"] for row in rows], "groups": list(groups), "names": list(names)}
+    return {**columns, **lists, "last_numbers": last_numbers}, texts
+
+
+def quantise_vectors(vectors: NDArray[Any]) -> tuple[NDArray[np.int8], NDArray[np.float32]]:
+    """Return vectors with a byte for each number, and for each vector the factor that restores it."""
+    floats = vectors.astype(np.float32)
+    scales = np.abs(floats).max(axis=1, initial=np.finfo(np.float16).tiny) / np.float32(_LARGEST_CODE)
+    return np.rint(floats / scales[:, None]).astype(np.int8), scales
+
+
 class MessageTable:
     """The messages that have speech, in the order in which they were stored."""
 
-    def __init__(self) -> None:
+    def __init__(self, blocks: Sequence[Fields] = ()) -> None:
+        """Start with the messages of some results of `make_block_fields`."""
         self.ids: list[str] = []
-        self.texts = TermIndex()
+        self.texts = TermIndex(blocks)
         self.conversations: dict[str, int] = {}
         self.speakers: dict[str, int] = {"": 0}
-        self.conversation, self.speaker, self.number, self.time, self.length, self.hash = np.zeros((6, 0), np.int64)
+        self.conversation, self.speaker, self.number, self.time, self.length = np.zeros((5, 0), np.int64)
+        self.hash, self.folded_hash = np.zeros((2, 0), np.int64)
         self.by_assistant, self.asks, self.embedded, self.is_repeat = np.zeros((4, 0), bool)
         self.text_number = np.zeros(0, np.int64)
         """The same for a speaker's texts that differ only in case and spacing. All but the first are a repeat."""
-        self._text_numbers: dict[int, int] = {}
         self.neighbours: Places = np.zeros((4, 0), np.intp)
         """The position of each one's previous message, the one before it, the next and the one after, or NONE."""
-        self._vectors = np.zeros((0, 0), np.float32)
-        self._last: dict[str, int] = {}
+        self._codes = np.zeros((0, 0), np.int8)
+        self._scales = np.zeros(0, np.float32)
         self._last_number: dict[str, int] = {}
+        self._append_columns(blocks)
 
     def __len__(self) -> int:
         """Return the number of messages."""
@@ -54,71 +100,82 @@ class MessageTable:
     @property
     def size(self) -> int:
         """The number of bytes in memory, about."""
-        return self.texts.size + self._vectors.nbytes + _ROW_BYTES * len(self)
+        return self.texts.size + self._codes.nbytes + _ROW_BYTES * len(self)
 
     def extend(self, rows: Sequence[Row]) -> None:
         """Add newer messages of any role. Another thread may do it while nobody reads."""
-        self._last_number |= {row["group"]: row["number"] for row in rows}
-        spoken = [(row, speech) for row in rows if (speech := extract_speech(row))]
-        if not spoken:
-            return
-        rows, texts = zip(*spoken, strict=True)
-        labelled = [label_text(row, speech) for row, speech in spoken]
-        self.texts.add(labelled)
-        self._number_texts(labelled)
-        self.conversation = np.append(
-            self.conversation, [_assign_number(self.conversations, row["group"]) for row in rows]
-        )
-        self.speaker = np.append(self.speaker, [_assign_number(self.speakers, row.get("name", "")) for row in rows])
-        self.number = np.append(self.number, [row["number"] for row in rows])
-        self.time = np.append(self.time, [row.get("said", row["created"]) for row in rows])
-        self.length = np.append(self.length, [len(text.encode()) for text in texts])
-        self.hash = np.append(self.hash, [hash(text) for text in texts])
-        self.by_assistant = np.append(self.by_assistant, [row["role"] == "ASSISTANT" for row in rows])
-        self.asks = np.append(self.asks, [any(mark in text for mark in QUESTION_MARKS) for text in texts])
-        self.embedded = np.append(self.embedded, np.zeros(len(rows), bool))
-        self._link_neighbours(rows)
-        self.ids += [row["id"] for row in rows]
+        columns, texts = _make_columns(rows)
+        if texts:
+            self.texts.add(texts)
+        self._append_columns([columns])
 
-    def _number_texts(self, texts: Sequence[str]) -> None:
-        places = range(len(self), len(self) + len(texts))
-        numbers = [
-            self._text_numbers.setdefault(hash(fold_text(text)), place)
-            for place, text in zip(places, texts, strict=True)
-        ]
-        self.text_number = np.append(self.text_number, numbers)
-        self.is_repeat = np.append(self.is_repeat, np.not_equal(numbers, places))
+    def _append_columns(self, blocks: Sequence[Fields]) -> None:
+        start = len(self)
+        conversations, speakers = [self.conversation], [self.speaker]
+        for block in blocks:
+            self._last_number |= block["last_numbers"]
+            self.ids += block["ids"]
+            conversations.append(_assign_numbers(self.conversations, block["groups"])[block["conversation"]])
+            speakers.append(_assign_numbers(self.speakers, block["names"])[block["speaker"]])
+        if len(self) == start:
+            return
+        self.conversation, self.speaker = np.concatenate(conversations), np.concatenate(speakers)
+        for name in _COLUMNS:
+            setattr(self, name, np.concatenate([getattr(self, name), *(block[name] for block in blocks)]))
+        self.embedded = np.append(self.embedded, np.zeros(len(self) - start, bool))
+        self._number_texts(start)
+        self._link_neighbours(start)
+
+    def _number_texts(self, start: int) -> None:
+        """Give each message from `start` on the position of the first one with its text."""
+        places = _find_sharing(self.folded_hash, start)
+        _, firsts, texts = np.unique(self.folded_hash[places], return_index=True, return_inverse=True)
+        self.text_number = np.append(self.text_number, places[firsts][texts[places >= start]])
+        self.is_repeat = self.text_number != np.arange(len(self))
+
+    def _link_neighbours(self, start: int) -> None:
+        """Link the messages from `start` on with each other, and with the last two of their conversations."""
+        neighbours = np.full((len(self.neighbours), len(self)), NONE, np.intp)
+        neighbours[:, :start] = self.neighbours
+        places = _find_sharing(self.conversation, start)
+        places = places[neighbours[NEXT + 1, places] == NONE]
+        places = places[np.argsort(self.conversation[places], kind="stable")]
+        for distance in (1, 2):
+            earlier, later = places[:-distance], places[distance:]
+            together = self.conversation[earlier] == self.conversation[later]
+            neighbours[PREVIOUS + distance - 1, later[together]] = earlier[together]
+            neighbours[NEXT + distance - 1, earlier[together]] = later[together]
+        self.neighbours = neighbours
 
     def find_copies(self, text: str) -> Mask:
         """Return which messages have this text, apart from case and spacing."""
-        same: Mask = (self.text_number == self._text_numbers.get(hash(fold_text(text)), NONE)) | (
-            self.hash == hash(text)
-        )
+        same: Mask = (self.folded_hash == hash_text(fold_text(text))) | (self.hash == hash_text(text))
         return same
 
-    def _link_neighbours(self, rows: Sequence[Row]) -> None:
-        neighbours = np.pad(self.neighbours, ((0, 0), (0, len(rows))), constant_values=NONE)
-        for place, row in enumerate(rows, len(self)):
-            earlier = self._last.get(row["group"], NONE)
-            self._last[row["group"]] = place
-            for distance in range(2):
-                if earlier != NONE:
-                    neighbours[PREVIOUS + distance, place], neighbours[NEXT + distance, earlier] = earlier, place
-                    earlier = neighbours[PREVIOUS, earlier]
-        self.neighbours = neighbours
-
-    def set_vectors(self, places: Sequence[int], vectors: NDArray[Any]) -> None:
-        """Set the vectors of some messages."""
-        have, dimension = self._vectors.shape
-        if have < len(self):  # with room to spare, or each new message would copy them all
-            self._vectors = np.pad(self._vectors, ((0, len(self) * 9 // 8 - have), (0, vectors.shape[1] - dimension)))
-        self._vectors[places] = vectors
+    def set_vectors(self, places: Sequence[int] | slice, codes: NDArray[np.int8], scales: NDArray[np.float32]) -> None:
+        """Set the vectors of some messages to a result of `quantise_vectors`."""
+        known, dimension = self._codes.shape
+        if known < len(self):
+            room = len(self) * 9 // 8  # with some to spare, or each new message would copy them all
+            grown = np.zeros((room, codes.shape[1]), np.int8)
+            grown[:known, :dimension] = self._codes
+            self._codes, self._scales = grown, np.pad(self._scales, (0, room - known))
+        self._codes[places], self._scales[places] = codes, scales
         self.embedded[places] = True
 
-    def cosines(self, vector: Sequence[float]) -> NDArray[np.float64]:
-        """Return each message's cosine with a vector of length 1; 0 for those that are not embedded."""
-        cosines, rows = np.zeros(len(self)), self._vectors[: len(self)]
-        cosines[: len(rows)] = np.vecdot(rows, np.asarray(vector, np.float32))  # a matrix product would take all cores
+    def get_vectors(self, places: slice) -> Fields:
+        """Return what a block keeps of the vectors of consecutive messages."""
+        return {"codes": self._codes[places], "scales": self._scales[places]}
+
+    def cosines(self, *vectors: Sequence[float]) -> NDArray[np.float64]:
+        """Return for each vector of length 1 its cosine with each message; 0 for those that are not embedded."""
+        queries = np.array(vectors, np.float32)[:, None]
+        cosines, known = np.zeros((len(vectors), len(self))), min(len(self._codes), len(self))
+        for start in range(0, known, _SCANNED_ROWS):
+            rows = slice(start, min(start + _SCANNED_ROWS, known))
+            # A matrix product would take all cores.
+            cosines[:, rows] = np.vecdot(self._codes[rows].astype(np.float32), queries)
+        cosines[:, :known] *= self._scales[:known]
         return cosines
 
     def select(self, question: MessageQuestion) -> Mask:
@@ -143,3 +200,13 @@ class MessageTable:
 
 def _assign_number(numbers: dict[str, int], name: str) -> int:
     return numbers.setdefault(name, len(numbers))
+
+
+def _assign_numbers(numbers: dict[str, int], names: Sequence[str]) -> NDArray[np.int64]:
+    return np.array([_assign_number(numbers, name) for name in names], np.int64)
+
+
+def _find_sharing(column: NDArray[np.int64], start: int) -> Places:
+    """Return the positions from `start` on, after the earlier ones that share a value with one of them."""
+    earlier = np.flatnonzero(np.isin(column[:start], column[start:], kind="sort"))
+    return np.append(earlier, np.arange(start, len(column)))

@@ -50,6 +50,11 @@ class MessageVectors:
             await asyncio.get_running_loop().run_in_executor(self._thread, encode, self._embedder, [])
             self._model = zlib.crc32(self._embedder.model.encode())
 
+    @property
+    def seal(self) -> int:
+        """A checksum of the model's name."""
+        return self._model or 0
+
     async def read(self, partition: int, name: str, keys: Sequence[str]) -> list[bytes | None]:
         """Return the VECTOR or the TOKENS of each message; None for those that are not embedded."""
         stored = await self._store.attachments(partition, name, keys)
@@ -79,4 +84,4 @@ class MessageVectors:
         return [Encoding([0.0] * self._embedder.dimension)]
 
     def _seal(self, value: bytes) -> bytes:
-        return zlib.crc32(value, self._model or 0).to_bytes(_CHECKSUM) + value
+        return zlib.crc32(value, self.seal).to_bytes(_CHECKSUM) + value

@@ -4,8 +4,8 @@
    member, whatever has changed before it.
 2. One more sorted set, the directory, has the names of all indexes. A name may contain callers' texts, so it goes with
    the last row of its index.
-3. `Drop` deletes the row, its attachments and its places. The files of Redis contain the row until they are rewritten,
-   which `files.py` takes care of.
+3. `Drop` deletes the row, its attachments, its places and the blocks that cover them. The files of Redis contain the
+   row until they are rewritten, which `files.py` takes care of.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, RowOp, Unrank
+from mnemolog.projections.redis_store.block_scripts import DROP_BLOCKS
 from mnemolog.projections.redis_store.client import RedisCommand
 from mnemolog.projections.redis_store.packing import (
     Places,
@@ -78,6 +79,10 @@ class PartitionKeys:
         """Return the key of the hash with a row's attachments."""
         return f"{self.prefix}a:{key}"
 
+    def blocks(self, index: str) -> str:
+        """Return the key of the hash with the blocks of an index."""
+        return f"{self.prefix}b:{index}"
+
     def offsets(self, name: str) -> str:
         """Return the key of a list of fact offsets."""
         return f"{self.prefix}o:{name}"
@@ -105,11 +110,13 @@ class Plan:
             else:
                 _fold(self._rows[op.key], op)
         self._leaving: dict[str, list[bytes]] = defaultdict(list)
+        self._vacated: dict[str, list[str]] = defaultdict(list)
         self._entering: dict[str, list[bytes]] = defaultdict(list)
         for key, row in self._rows.items():
             before, after = set(row.before.values()), set(row.places.values())
             for index, score in before - after:
                 self._leaving[index].append(pack_member(score, key, stem_of(index)))
+                self._vacated[index].append(str(score))
             for index, score in after - before:
                 self._entering[index] += (b"0", pack_member(score, key, stem_of(index)))
 
@@ -129,6 +136,9 @@ class Plan:
                 written += (prefix + key, pack_row(key, row.fields, row.places))
         yield from _split(("UNLINK",), dropped)
         yield from _split(("MSET",), written)
+        if self._vacated:  # In a script, because a reader may add a block until the transaction runs.
+            scores = map(" ".join, self._vacated.values())
+            yield ("EVAL", DROP_BLOCKS.text, len(self._vacated), *map(names.blocks, self._vacated), *scores)
         for index, members in self._leaving.items():
             yield from _split(("ZREM", names.index(index)), members)
         for index, members in self._entering.items():

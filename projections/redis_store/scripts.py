@@ -1,4 +1,4 @@
-"""The Lua scripts that read the views. Only ATTACH writes.
+"""The Lua scripts that read the views. Only those for attachments and blocks write.
 
 Each returns the checkpoint together with its data, in one round trip and from a single state between two batches. Keys
 that are not declared in `KEYS` belong to the same partition, so they are in the same slot.
@@ -6,6 +6,7 @@ that are not declared in `KEYS` belong to the same partition, so they are in the
 
 from __future__ import annotations
 
+from mnemolog.projections.redis_store.block_scripts import LIST_BLOCKS
 from mnemolog.projections.redis_store.client import Script
 from mnemolog.projections.redis_store.packing import LUA
 from mnemolog.projections.redis_store.versions import CURRENT
@@ -46,6 +47,31 @@ for n = 2, #KEYS do found[n] = redis.call('HGET', KEYS[n], ARGV[1]) end
 return found
 """)
 """KEYS checkpoint, the attachments of rows; ARGV a name -> checkpoint, values."""
+
+PUT_BLOCK = _make_script(f"""{LIST_BLOCKS}
+local rows = tonumber(ARGV[6])
+if at == ARGV[1] or rows == 0 or redis.call('ZLEXCOUNT', KEYS[2], ARGV[2], ARGV[3]) ~= rows then return {{at}} end
+for _, block in ipairs(list_blocks(KEYS[3])) do
+  if block.name == ARGV[7] and block.last >= tonumber(ARGV[4]) and block.first <= tonumber(ARGV[5]) then
+    redis.call('HDEL', KEYS[3], block.field)
+  end
+end
+redis.call('HSET', KEYS[3], table.concat(ARGV, ' ', 4, 7), ARGV[8])
+return {{at}}
+""")
+"""KEYS checkpoint, index, its blocks; ARGV the mark of discarded views, two bounds, span, name, value -> checkpoint."""
+
+BLOCKS = _make_script(f"""{LIST_BLOCKS}
+local blocks, found = list_blocks(KEYS[2]), {{at}}
+table.sort(blocks, function(a, b) return a.first < b.first end)
+for _, block in ipairs(blocks) do
+  if block.name == ARGV[1] and block.first >= tonumber(ARGV[2]) and #found <= tonumber(ARGV[3]) then
+    found[#found + 1] = {{block.field, redis.call('HGET', KEYS[2], block.field)}}
+  end
+end
+return found
+""")
+"""KEYS checkpoint, the blocks of an index; ARGV name, start, limit -> checkpoint, pairs of field and value."""
 
 COUNT = _make_script("return {at, redis.call('ZCARD', KEYS[2])}")
 """KEYS checkpoint, index -> checkpoint, members."""

@@ -25,7 +25,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, Literal
 
-from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row
+from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row, Span
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.view_ops import Append, Drop, Op
 from mnemolog.projections.redis_store import versions as redis_discard
@@ -33,7 +33,17 @@ from mnemolog.projections.redis_store.client import Client, Link, RedisTransport
 from mnemolog.projections.redis_store.fitness import FitnessCheck
 from mnemolog.projections.redis_store.packing import pack_member, pack_name, stem_of, unpack_fields, unpack_member
 from mnemolog.projections.redis_store.plan import PartitionKeys, Plan
-from mnemolog.projections.redis_store.scripts import ATTACH, ATTACHMENTS, COUNT, NAMES, OFFSETS, PAGE, ROWS
+from mnemolog.projections.redis_store.scripts import (
+    ATTACH,
+    ATTACHMENTS,
+    BLOCKS,
+    COUNT,
+    NAMES,
+    OFFSETS,
+    PAGE,
+    PUT_BLOCK,
+    ROWS,
+)
 from mnemolog.projections.redis_store.versions import VersionTracker, parse_checkpoint, parse_filling, text_of
 from mnemolog.projections.stores.matching import fits, trace
 
@@ -160,6 +170,16 @@ class RedisStore:
 
         await self._read(partition, ask)
 
+    async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
+        """Keep bytes for consecutive rows, if all of them still exist."""
+        bounds = (b"[" + pack_member(span.first, "", ""), b"(" + pack_member(span.last + 1, "", ""))
+
+        async def ask(names: PartitionKeys) -> Any:
+            keys = [names.checkpoint, names.index(index), names.blocks(index)]
+            return await self._wire.run(PUT_BLOCK, keys, text_of(redis_discard.DISCARDED), *bounds, *span, name, value)
+
+        await self._read(partition, ask)
+
     # ---- reads -------------------------------------------------------------------------------------------------------
 
     async def read_checkpoint(self, partition: int) -> Checkpoint | None:
@@ -250,6 +270,17 @@ class RedisStore:
             return await self._wire.run(ATTACHMENTS, [names.checkpoint, *map(names.attachments, keys)], name)
 
         return (await self._read(partition, ask))[1]
+
+    async def blocks(
+        self, partition: int, index: str, name: str, *, start: int = 0, limit: int
+    ) -> Sequence[tuple[Span, bytes]]:
+        """Return the first blocks with this name that begin at or after a score."""
+
+        async def ask(names: PartitionKeys) -> Any:
+            return await self._wire.run(BLOCKS, [names.checkpoint, names.blocks(index)], name, start, limit)
+
+        _, page = await self._read(partition, ask)
+        return [(Span(*map(int, field.split()[:3])), value) for field, value in page]
 
     async def close(self) -> None:
         """Close every connection."""

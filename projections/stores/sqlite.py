@@ -21,7 +21,7 @@ from functools import partial
 from itertools import islice, takewhile
 from typing import TypeVar
 
-from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row
+from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row, Span
 from mnemolog.domain.values.errors import Damaged, Edited, Unavailable
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Op
@@ -38,6 +38,9 @@ CREATE TABLE IF NOT EXISTS view_places ("index" INTEGER, score INTEGER, "row" IN
 CREATE INDEX IF NOT EXISTS view_places_row ON view_places ("row");
 CREATE TABLE IF NOT EXISTS view_offsets (list INTEGER, "offset" INTEGER, PRIMARY KEY (list, "offset")) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS view_attachments ("row" INTEGER, name TEXT, value BLOB, PRIMARY KEY ("row", name));
+CREATE TABLE IF NOT EXISTS view_blocks (
+    "index" INTEGER, name TEXT, first_score INTEGER, last_score INTEGER, size INTEGER, value BLOB,
+    UNIQUE ("index", name, first_score, last_score));
 CREATE TABLE IF NOT EXISTS view_meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID;
 """
 _OF_INDEX = '"index" = (SELECT id FROM view_indexes WHERE name = ?1)'
@@ -127,18 +130,38 @@ class SqliteStore:
         """Keep bytes with the rows that exist. Raises Unavailable."""
         del partition
         sql = "INSERT OR REPLACE INTO view_attachments SELECT id, ?, ? FROM view_rows WHERE key = ?"
+        values = [(name, value, key) for key, name, value in attachments]
+        await self._write_cache(lambda database: database.executemany(sql, values))
+        self.on_attached(len(attachments))
+
+    async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
+        """Keep bytes for consecutive rows, if all of them still exist. Raises Unavailable."""
+        del partition
+        counting = f'SELECT "index", count(*) FROM view_places WHERE {_OF_INDEX} AND score BETWEEN ?2 AND ?3'  # noqa: S608 -- ours
+        clearing = 'DELETE FROM view_blocks WHERE "index" = ? AND name = ? AND last_score >= ? AND first_score <= ?'
 
         def write(database: sqlite3.Connection) -> None:
+            number, rows = database.execute(counting, (index, span.first, span.last)).fetchone()
+            if rows and rows == span.rows:
+                database.execute(clearing, (number, name, span.first, span.last))
+                database.execute("INSERT INTO view_blocks VALUES (?, ?, ?, ?, ?, ?)", (number, name, *span, value))
+
+        await self._write_cache(write)
+        self.on_attached(span.rows)
+
+    async def _write_cache(self, write: Callable[[sqlite3.Connection], object]) -> None:
+        """Run a reader's transaction on another thread."""
+
+        def transact(database: sqlite3.Connection) -> None:
             try:
                 with self._attaching, database:
                     database.execute("BEGIN IMMEDIATE")
-                    database.executemany(sql, [(name, value, key) for key, name, value in attachments])
+                    write(database)
             except sqlite3.OperationalError as error:
                 message = f"the views cannot be written ({error})"
                 raise Unavailable(message) from error
 
-        await self._run_read(write, at_once=False)
-        self.on_attached(len(attachments))
+        await self._run_read(transact, at_once=False)
 
     # ---- reads -------------------------------------------------------------------------------------------------------
 
@@ -291,12 +314,24 @@ class SqliteStore:
         found = await self._run_read(lambda db: dict(select_in(db, sql, keys, name)), at_once=len(keys) <= _FEW_NAMES)
         return [found.get(key) for key in keys]
 
+    async def blocks(
+        self, partition: int, index: str, name: str, *, start: int = 0, limit: int
+    ) -> Sequence[tuple[Span, bytes]]:
+        """Return the first blocks with this name that begin at or after a score."""
+        del partition
+        sql = (
+            f"SELECT first_score, last_score, size, value FROM view_blocks WHERE {_OF_INDEX}"  # noqa: S608 -- ours
+            " AND name = ?2 AND first_score >= ?3 ORDER BY first_score LIMIT ?4"
+        )
+        page = self._read(lambda database: database.execute(sql, (index, name, start, limit)).fetchall())
+        return [(Span(*span), value) for *span, value in page]
+
     def clear(self) -> None:
         """Delete all views and the checkpoint."""
         if self._fresh:
             self._fresh.forget()
         with self._transaction():
-            for table in ("rows", "indexes", "places", "offsets", "attachments", "meta"):
+            for table in ("rows", "indexes", "places", "offsets", "attachments", "blocks", "meta"):
                 self._db.execute(f"DROP TABLE view_{table}")  # another version may have other columns
             for statement in _SCHEMA.split(";"):  # `executescript` would commit
                 self._db.execute(statement)

@@ -163,6 +163,7 @@ class Batch:
     def _store(self) -> None:
         grown: dict[int, int] = dict.fromkeys(self._made, 0)
         left, bare, gone, changed, fresh, taken = [], [], [], [], [], []
+        vacated = []
         following = self._find_next_number()
         for key, row in self._rows.items():
             if row.number is None and row.alive:
@@ -184,6 +185,7 @@ class Batch:
                 if row.places.get(family) != (index, score):
                     if row.places:
                         left.append((row.number, family))
+                    vacated.append((index, score, score))
                     grown[index] = grown.get(index, 0) - 1
             for family, (index, score) in row.places.items():
                 if row.stood.get(family) != (index, score):
@@ -192,6 +194,9 @@ class Batch:
         self._execute_many('DELETE FROM view_places WHERE "row" = ? AND family = ?', left)
         self._execute_many('DELETE FROM view_places WHERE "row" = ?', bare)
         self._execute_many('DELETE FROM view_attachments WHERE "row" = ?', gone)
+        self._execute_many(
+            'DELETE FROM view_blocks WHERE "index" = ? AND first_score <= ? AND last_score >= ?', vacated
+        )
         self._execute_many("DELETE FROM view_rows WHERE id = ?", gone)
         self._execute_many("UPDATE view_rows SET fields = ?, checksum = ? WHERE id = ?", changed)
         self._execute_many("INSERT INTO view_rows (id, key, fields, checksum) VALUES (?, ?, ?, ?)", fresh)

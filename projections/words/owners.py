@@ -1,7 +1,7 @@
-"""Search by words and by metadata: the terms and metadata of the owners that are being searched, in memory only.
+"""Search by words and by metadata: the terms and metadata of the memories of the owners that are being searched.
 
-1. An owner's memories are read on the first search. Each later search checks whether any has changed, and reads only
-   those. If one was removed, all are read again: nothing of it stays in memory.
+1. The first search loads an owner's stored blocks. Each later search checks whether a memory has changed, and reads
+   only those. If one was removed, the blocks are loaded again: nothing of it stays in memory.
 2. If a memory is removed and no search follows, its owner is dropped from the cache.
 """
 
@@ -17,16 +17,15 @@ from mnemolog.domain.ports.storage import Row, Scope, Store
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.owner_cache import OwnerCache
 from mnemolog.projections.views import keys
+from mnemolog.projections.words.blocks import BlockShelf, Entry, Fields
 from mnemolog.projections.words.metadata import Meeting, Metadata
-from mnemolog.projections.words.scoring import Scores, TermIndex
+from mnemolog.projections.words.scoring import Scores, TermIndex, make_postings
+from mnemolog.projections.words.terms import hash_text
 
 _MOST_BYTES = 64 << 20
 _FIRST, _FEW = 8, 500
-"""How many changed memories are looked for at first, and at most: with more, all texts are read again."""
-
-
-Entry = tuple[int, str, Row]
-"""A memory as the store lists it: the offset of its last change, its key and its row."""
+"""How many changed memories are looked for at first, and at most: with more, the blocks are loaded again."""
+_SUMMARY = ("id", "text_version", "metadata", "created", "updated", "retired")
 
 
 class TextVersion(NamedTuple):
@@ -74,27 +73,46 @@ class _State(NamedTuple):
 _UNREAD = _State(-1, -1)
 
 
+def _summarise(row: Row) -> Row:
+    """Return what a search needs of a memory besides its terms."""
+    return {name: row[name] for name in _SUMMARY if name in row} | {"hash": hash_text(row["content"])}
+
+
+def _make_block_fields(rows: Sequence[Row]) -> Fields:
+    return {"memories": [_summarise(row) for row in rows], **make_postings([row["content"] for row in rows])}
+
+
 class _Memories:
     """The terms and metadata of some memories, by position."""
 
-    def __init__(self) -> None:
+    def __init__(self, blocks: Sequence[Fields] = ()) -> None:
         self.names: list[TextVersion] = []
         self.places: dict[str, int] = {}
-        self.texts = TermIndex()
+        self.texts = TermIndex(blocks)
         self.metadata = Metadata([])
         self._retired: set[int] = set()
         self._replaced: list[int] = []
         self._hashes, self._created, self._updated = np.zeros((3, 0), np.int64)
+        for block in blocks:
+            # A memory that changed while the blocks were read is in two of them.
+            self.register(self.find_known(block["memories"]), (), block["memories"])
+
+    def find_known(self, rows: Sequence[Row]) -> dict[int, Row]:
+        """Return those of these memories that are here already, by position."""
+        return {self.places[row["id"]]: row for row in rows if row["id"] in self.places}
 
     def register(self, changed: Mapping[int, Row], same_text: Collection[int], added: Sequence[Row]) -> None:
-        """Note the changes of some memories, by position, and list those whose texts were added."""
+        """Note the changes of some memories, by position, and list those whose texts were added, by their summaries."""
         metadata = {at: row.get("metadata") if at in same_text else None for at, row in changed.items()}
         self.metadata.change(metadata, [row.get("metadata") for row in added])
         self._updated[list(changed)] = [row.get("updated", 0) for row in changed.values()]
-        self._hashes = np.append(self._hashes, np.array([hash(row["content"]) for row in added], np.int64))
+        self._hashes = np.append(self._hashes, np.array([row["hash"] for row in added], np.int64))
         self._created = np.append(self._created, np.array([row.get("created", 0) for row in added], np.int64))
         self._updated = np.append(self._updated, np.array([row.get("updated", 0) for row in added], np.int64))
-        self._replaced += [at for at in changed if at not in same_text]
+        for place in changed:
+            if place not in same_text:
+                self._replaced.append(place)
+                self.texts.drop(place)
         for row in added:
             self.places[row["id"]] = len(self.names)
             self.names.append(TextVersion(row["id"], row["text_version"]))
@@ -107,7 +125,7 @@ class _Memories:
         if current and self._retired:  # after a large undo they would otherwise crowd out the candidates
             meeting = np.ones(len(self.names), np.bool_) if meeting is None else meeting.copy()
             meeting[list(self._retired)] = False
-        identical = np.flatnonzero((self._hashes == hash(query)) & (True if meeting is None else meeting))
+        identical = np.flatnonzero((self._hashes == hash_text(query)) & (True if meeting is None else meeting))
         return WordMatches(self.names, self.places, self.texts.scores(query), self.texts, meeting, identical.tolist())
 
     def find_unchanged(self, query: str, where: Condition | None, time: int) -> Unchanged:
@@ -155,23 +173,26 @@ class _Owner:
             return self._memories
 
     async def _read(self) -> None:
-        """Read what has changed. If a memory was removed, if it is too much, or if most are replaced, read all."""
+        """Read what has changed. If a memory was removed, if it is too much, or if most are replaced, load all."""
         memories = self._memories
         worn = len(memories.names) > 2 * len(memories.places) + _FEW
         fresh = None if worn else await self._read_changes()
-        self._state = _UNREAD  # if this search is cancelled, the next one reads all
+        newest = self._state.newest
+        self._state = _UNREAD  # if this search is cancelled, the next one loads all
         if fresh is None:
-            memories = self._memories = _Memories()
-            fresh = await self._store.page(self._partition, self._index)
-        known = {at: row for _, _, row in fresh if (at := memories.places.get(row["id"])) is not None}
-        same = {at: row for at, row in known.items() if memories.names[at].version == row["text_version"]}
-        added = [row for _, _, row in fresh if memories.places.get(row["id"]) not in same]
+            self._memories = _Memories()
+            blocks, fresh = await BlockShelf(self._store, self._partition, self._index).load_words(_make_block_fields)
+            fields = [block.fields for block in blocks]
+            memories = self._memories = await asyncio.to_thread(_Memories, fields) if blocks else _Memories()
+            newest = blocks[-1].span.last if blocks else -1
+        rows = list({row["id"]: row for _, _, row in fresh}.values())  # One may have changed between two pages.
+        known = memories.find_known(rows)
+        same = {at for at, row in known.items() if memories.names[at].version == row["text_version"]}
+        added = [row for row in rows if memories.places.get(row["id"]) not in same]
         if added:
             await asyncio.to_thread(memories.texts.add, [row["content"] for row in added])
-        for place in known.keys() - same.keys():
-            memories.texts.drop(place)
-        memories.register(known, same, added)
-        self._state = _State(fresh[-1][0] if fresh else -1, len(memories.places))
+        memories.register(known, same, [_summarise(row) for row in added])
+        self._state = _State(fresh[-1][0] if fresh else newest, len(memories.places))
 
     async def _read_changes(self) -> Sequence[Entry] | None:
         """Return what has changed since the last read, oldest first; None if it is too much, or after a removal."""

@@ -2,14 +2,14 @@
 
 1. Scores depend on these texts only: the rarity of a term is counted among them, never among other owners' texts
    (guarantee 8).
-2. The texts are kept in parts, each much smaller than the one before it. New texts form a new part, so adding a few
-   takes the same time however many there are. Small parts are joined.
+2. The texts are kept in parts: first those of stored blocks, then those added since, each much smaller than the one
+   before it. So adding a few texts takes the same time however many there are.
 3. Scores do not depend on how the texts are divided: all numbers are rounded so that sums are exact in any order.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from copy import copy
 from typing import Any, NamedTuple
 
@@ -22,10 +22,8 @@ from mnemolog.projections.words.terms import TEXT_BITS, Codes, list_han_characte
 
 Scores = NDArray[np.float64]
 
-_STEP = 1_000_000
+_STEP = 250_000
 """Characters that are split into terms at once, which takes a hundred times as many bytes."""
-_MANY, _FREQUENT = 1_000, 8
-"""From so many texts on, a term of more than one in 8 also gets a row of its weight in each text: rows add faster."""
 _SMALLER = 8
 """How many times as large as the next part a part is at least."""
 _OF_WEIGHTS, _OF_RARITY = 2.0**12, 2.0**28
@@ -59,95 +57,82 @@ class _Terms(NamedTuple):
 
 
 class _Part:
-    """The weight of each term in each of some consecutive texts."""
+    """For each term, which of some consecutive texts have it, and how often. Its arrays never change."""
 
-    def __init__(self, found: _Terms, usual: float) -> None:
-        """`usual` is the length that most texts of the owner have, about."""
-        codes, often, many = found
-        terms_of = codes >> TEXT_BITS
-        begins = np.flatnonzero(np.concatenate([[True], terms_of[1:] != terms_of[:-1]])) if len(codes) else _NOWHERE
-        self._terms = terms_of[begins]
-        self._ends = np.append(begins, len(codes))
-        self._having = np.diff(self._ends)
-        self._places = (codes & _PLACE).astype(np.int32)
-        self._often = often
-        self.many = many
-        self._kept: NDArray[np.bool_] | None = None
-        self.lengths = lengths = np.bincount(self._places, often, many)
-        penalty = WEIGHTS.bm25_k1 * (1 - WEIGHTS.bm25_b + WEIGHTS.bm25_b * lengths / usual)
-        weights = often * (WEIGHTS.bm25_k1 + 1) / (often + penalty[self._places])
-        self._weights = (np.rint(weights * _OF_WEIGHTS) / _OF_WEIGHTS).astype(np.float32)
-        self._rows: dict[int, NDArray[np.float32]] = {}
-        for term in np.flatnonzero(self._having * _FREQUENT > many) if many >= _MANY else ():
-            part = slice(*self._ends[term : term + 2])
-            row = self._rows[int(term)] = np.zeros(many, np.float32)
-            row[self._places[part]] = self._weights[part]
-        lists = (self._terms, self._ends, self._places, self._often, self._weights, *self._rows.values())
-        self.size = sum(one.nbytes for one in lists)
+    def __init__(self, postings: Mapping[str, Any]) -> None:
+        """`postings` are the result of `_list_postings`."""
+        self._terms, self._ends = postings["terms"], postings["ends"]
+        self._places, self._often = postings["places"], postings["often"]
+        self.lengths: NDArray[Any] = postings["term_counts"]
+        self.many = len(self.lengths)
+        self.size = sum(array.nbytes for array in (self._terms, self._ends, self._places, self._often, self.lengths))
+        self.kept: NDArray[np.bool_] | None = None
 
     @property
     def terms(self) -> _Terms:
-        """What it was made from."""
-        left = self._often > 0 if self._kept is None else self._kept[self._places]
+        """What it was made from, without the texts that were dropped."""
+        left = slice(None) if self.kept is None else self.kept[self._places]
         codes = np.repeat(self._terms << TEXT_BITS, np.diff(self._ends))[left]
         return _Terms(codes + self._places[left].astype(np.uint64), self._often[left], self.many)
 
     def keep(self, kept: NDArray[np.bool_]) -> _Part:
         """Return a part that shares its arrays with this one, but has only some of the texts."""
+        if kept.all():
+            return self
         part = copy(self)
-        part._kept = None if kept.all() else kept  # noqa: SLF001 -- its own copy
+        part.kept = kept if self.kept is None else kept & self.kept
         return part
 
-    def drop(self, place: int) -> int:
-        """Forget the terms of a text; return how many it had."""
-        at = np.flatnonzero(self._places == place)
-        length = int(self._often[at].sum())
-        self._often[at], self._weights[at] = 0, 0.0
-        for term in (np.searchsorted(self._ends, at, "right") - 1).tolist():
-            self._having[term] -= 1
-            if (row := self._rows.get(term)) is not None:
-                row[place] = 0.0
-        return length
+    def count_texts(self, asked: Codes) -> NDArray[np.int64]:
+        """Return how many texts have each term."""
+        return self._locate(asked)[1] if self.kept is None else self.find_postings(asked)[0]
 
-    def locate_terms(self, asked: Codes) -> tuple[NDArray[Any], NDArray[Any]]:
-        """Return the place of each term that is asked for, and how many texts have it."""
-        if not len(self._terms):
-            return np.zeros(len(asked), np.int64), np.zeros(len(asked), np.int64)
-        at = np.minimum(np.searchsorted(self._terms, asked), len(self._terms) - 1)
-        having = self._having[at]
-        if self._kept is not None:
-            having = np.array([self._kept[self._places[slice(*self._ends[one : one + 2])]].sum() for one in at], int)
-        return at, np.where(self._terms[at] == asked, having, 0)
+    def find_postings(self, asked: Codes) -> tuple[NDArray[np.int64], NDArray[Any], NDArray[Any]]:
+        """Return how many texts have each term; and, term after term, their places and how often they have it."""
+        begins, having = self._locate(asked)
+        ends = having.cumsum()
+        picked = (begins + having - ends).repeat(having)
+        picked += np.arange(len(picked))
+        places, often = self._places.take(picked), self._often.take(picked)
+        if self.kept is None:
+            return having, places, often
+        left = self.kept[places]
+        return np.bincount(np.arange(len(asked)).repeat(having)[left], minlength=len(asked)), places[left], often[left]
 
-    def list_texts(self, asked: Codes) -> list[NDArray[np.int32]]:
-        """Return the places of the texts that have each term."""
-        at, having = self.locate_terms(asked)
-        spans = [slice(*self._ends[one : one + 2]) if many else slice(0) for one, many in zip(at, having, strict=True)]
-        return [self._places[span][self._often[span] > 0] for span in spans]
+    def _locate(self, asked: Codes) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+        """Return where the postings of each term begin, and how many they are."""
+        begins = self._ends.take(self._terms.searchsorted(asked)).astype(np.int64)
+        return begins, self._ends.take(self._terms.searchsorted(asked, "right")) - begins
 
-    def scores(self, at: NDArray[Any], having: NDArray[Any], rarity: Scores) -> Scores:
-        """Return the sum of the weights of these terms in each text."""
-        known = np.flatnonzero(having)
-        scores = np.zeros(self.many)
-        places, weights = [self._places[:0]], [np.zeros(0)]
-        begins, ends = self._ends[at[known]].tolist(), self._ends[at[known] + 1].tolist()
-        for term, begin, end, rare in zip(at[known].tolist(), begins, ends, rarity[known], strict=True):
-            if (row := self._rows.get(term)) is not None:
-                scores += row * rare
-            else:
-                places.append(self._places[begin:end])
-                weights.append(self._weights[begin:end] * rare)
-        # Together, as most terms are in few texts, and each call of numpy takes longer than adding those.
-        found: Scores = scores + np.bincount(np.concatenate(places), np.concatenate(weights), self.many)
-        return found if self._kept is None else found * self._kept
+
+def make_postings(texts: Sequence[str]) -> dict[str, NDArray[Any]]:
+    """Return the terms of texts as arrays for a block, at about three bytes for each term of each text."""
+    return _list_postings(_Terms.of(texts))
+
+
+def _list_postings(found: _Terms) -> dict[str, NDArray[Any]]:
+    codes, often, many = found
+    terms_of = codes >> TEXT_BITS
+    begins = np.flatnonzero(np.concatenate([[True], terms_of[1:] != terms_of[:-1]])) if len(codes) else _NOWHERE
+    places = (codes & _PLACE).astype(np.intp)
+    return {
+        "terms": terms_of[begins],
+        "ends": np.append(begins, len(codes)).astype(np.uint32),
+        "places": places.astype(np.min_scalar_type(many)),
+        "often": often.astype(np.min_scalar_type(int(often.max(initial=0)))),
+        "term_counts": np.bincount(places, often, many).astype(np.uint32),
+    }
 
 
 class TermIndex:
     """The terms of an owner's texts, in their order. The texts themselves are not kept."""
 
-    def __init__(self, parts: Sequence[_Part] = (), many: int = 0, length: int = 0, usual: float = 1.0) -> None:
-        """Without arguments, start empty."""
-        self._parts, self._many, self._length, self._usual = list(parts), many, length, usual
+    def __init__(self, blocks: Sequence[Mapping[str, Any]] = ()) -> None:
+        """Start with the texts of some results of `make_postings`."""
+        self._parts = [_Part(block) for block in blocks]
+        self._stored_parts = len(self._parts)
+        self._many = sum(part.many for part in self._parts)
+        self._length = sum(int(part.lengths.sum()) for part in self._parts)
 
     @property
     def size(self) -> int:
@@ -158,26 +143,30 @@ class TermIndex:
         """Add further texts. Another thread may do it."""
         last = _Terms.of(texts)
         many, length = self._many + len(texts), self._length + int(last.often.sum(dtype=np.int64))
-        usual = _round_mean_length(length, many)
-        parts = self._parts.copy() if usual == self._usual else [_Part(part.terms, usual) for part in self._parts]
-        while parts and last.many * _SMALLER > parts[-1].many:
+        parts = self._parts.copy()
+        while len(parts) > self._stored_parts and last.many * _SMALLER > parts[-1].many:
             last = parts.pop().terms.concatenate(last)
-        self._parts, self._many, self._length, self._usual = [*parts, _Part(last, usual)], many, length, usual
+        self._parts, self._many, self._length = [*parts, _Part(_list_postings(last))], many, length
 
     def keep(self, kept: NDArray[np.bool_]) -> TermIndex:
-        """Return a cheap copy with only some of the texts, at their places. Call its `add` before it scores."""
-        parts, start, length = [], 0, 0
+        """Return a cheap copy with only some of the texts, at their places."""
+        index = TermIndex()
+        start = 0
         for part in self._parts:
             own = kept[start : start + part.many]
-            parts.append(part.keep(own))
-            start, length = start + part.many, length + int(part.lengths[own].sum())
-        return TermIndex(parts, int(kept.sum()), length, self._usual)
+            index._parts.append(part.keep(own))
+            index._length += int(part.lengths[own].sum())
+            start += part.many
+        index._many = int(kept.sum())
+        index._stored_parts = len(self._parts)
+        return index
 
     def drop(self, place: int) -> None:
-        """Forget a text. The others keep their places."""
-        for part in self._parts:
+        """Leave a text out from now on. The others keep their places."""
+        for number, part in enumerate(self._parts):
             if place < part.many:
-                self._length -= part.drop(place)
+                self._parts[number] = part.keep(np.arange(part.many) != place)
+                self._length -= int(part.lengths[place])
                 self._many -= 1
                 return
             place -= part.many
@@ -188,28 +177,39 @@ class TermIndex:
         subject = strip_chinese_stop_words(subject)
         codes = np.sort(terms([subject, " ".join(list_han_characters(subject)), query], asked=True))
         asked, first = np.unique(codes >> TEXT_BITS, return_index=True)
-        found = [part.locate_terms(asked) for part in self._parts]
-        having = sum((many for _, many in found), np.zeros(len(asked), np.int64))
+        postings = [part.find_postings(asked) for part in self._parts]
+        having = sum((many for many, _, _ in postings), np.zeros(len(asked), np.int64))
         factors = np.take([1, WEIGHTS.han_character, WEIGHTS.stop_word], (codes[first] & _PLACE).astype(np.intp))
         rarity = self._compute_idf(having) ** WEIGHTS.rarity_power * factors
-        rarity = np.rint(rarity / (rarity.sum() or 1.0) * _OF_RARITY) / _OF_RARITY
-        scores = [part.scores(at, many, rarity) for part, (at, many) in zip(self._parts, found, strict=True)]
-        whole: Scores = np.concatenate([np.zeros(0), *scores])
+        rarity = np.rint(rarity / (rarity.sum() or 1.0) * _OF_RARITY) / _OF_RARITY / _OF_WEIGHTS
+        usual = _round_mean_length(self._length, self._many)
+        scores = [np.zeros(0)]
+        for part, (many, narrow_places, often) in zip(self._parts, postings, strict=True):
+            places = narrow_places.astype(np.intp)
+            penalties = WEIGHTS.bm25_k1 * (1 - WEIGHTS.bm25_b + WEIGHTS.bm25_b / usual * part.lengths)
+            weights = np.rint(often * ((WEIGHTS.bm25_k1 + 1) * _OF_WEIGHTS) / (often + penalties.take(places)))
+            scores.append(np.bincount(places, weights * rarity.repeat(many), part.many))
+        whole: Scores = np.concatenate(scores)
         return whole / float(whole.max(initial=1.0))
 
     def list_texts(self, codes: Codes) -> list[NDArray[Any]]:
-        """Return for each result of `terms` the places of the texts that have this term. Not for a copy of `keep`."""
-        lists: list[list[NDArray[Any]]] = [[_NOWHERE] * len(codes)]
+        """Return for each result of `terms` the places of the texts that have this term."""
+        asked, numbers = codes >> TEXT_BITS, np.arange(len(codes))
+        all_places, all_numbers = [_NOWHERE], [_NOWHERE]
         start = 0
         for part in self._parts:
-            lists.append([places + start for places in part.list_texts(codes >> TEXT_BITS)])
+            having, places, _ = part.find_postings(asked)
+            all_places.append(places + np.int64(start))
+            all_numbers.append(numbers.repeat(having))
             start += part.many
-        return [np.concatenate(places) for places in zip(*lists, strict=True)]
+        of_term = np.concatenate(all_numbers)
+        by_term = np.concatenate(all_places)[np.argsort(of_term, kind="stable")]
+        return np.split(by_term, np.bincount(of_term, minlength=len(codes)).cumsum())[:-1]
 
     def rarity(self, words: Sequence[str]) -> Scores:
         """Return how rare each word is among these texts (IDF)."""
         codes = terms(words, asked=True)
-        having = sum((part.locate_terms(codes >> TEXT_BITS)[1] for part in self._parts), np.zeros(len(codes), np.int64))
+        having = sum((part.count_texts(codes >> TEXT_BITS) for part in self._parts), np.zeros(len(codes), np.int64))
         fewest = np.full(len(words), self._many)
         np.minimum.at(fewest, codes & _PLACE, having)
         return self._compute_idf(fewest)

@@ -15,6 +15,7 @@ import re
 import unicodedata
 from collections.abc import Sequence
 from functools import cache
+from hashlib import blake2b
 from typing import Any
 
 import numpy as np
@@ -82,6 +83,11 @@ def terms(texts: Sequence[str], *, asked: bool = False, whole: bool = False) -> 
     whose = np.concatenate([places[at] for _, at in found]) - np.uint64(1)
     mixed: Codes = ((codes * _ODD) >> TEXT_BITS << TEXT_BITS) | whose
     return mixed
+
+
+def hash_text(text: str) -> int:
+    """Return a number that tells texts apart. Unlike `hash`, it is the same in every process."""
+    return int.from_bytes(blake2b(text.encode(errors="surrogatepass"), digest_size=8).digest(), signed=True)
 
 
 def list_han_characters(text: str) -> list[str]:

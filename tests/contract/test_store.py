@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.storage import Checkpoint, Match, Store
+from mnemolog.domain.ports.storage import Checkpoint, Match, Span, Store
 from mnemolog.domain.values import conditions
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import Position
@@ -691,3 +691,30 @@ async def test_an_attachment_lives_as_long_as_its_row(store: Store) -> None:
     await store.discard(0)
     await store.apply(0, 0, [Put("a", {"n": 1})], at(3))
     assert await store.attachments(0, "v", ["a"]) == [None]
+
+
+@story
+async def test_a_block_lives_as_long_as_each_of_its_rows_keeps_its_place(store: Store) -> None:
+    now = 1_800_000_000_000_000
+    scores = {"a": now, "b": now + 1, "c": now + 1, "d": now + 2, "e": now + 3}
+    ops = [Rank(key, "owner", "ann", score) for key, score in scores.items()]
+    await store.apply(0, 0, [*ops, Rank("x", "owner", "bob", now + 1), Rank("a", "other", "all", now)], at(1))
+    early, middle, late = Span(0, now + 1, 3), Span(now + 2, now + 2, 1), Span(now + 3, now + 9, 1)
+    for span in (late, Span(0, now, 1), early, middle):
+        await store.put_block(0, "ann", "words", span, b"\0\xff")
+    await store.put_block(0, "ann", "vectors", early, b"v")
+    await store.put_block(0, "ann", "words", Span(0, now + 9, 4), b"miscounted")
+    await store.put_block(0, "nobody", "words", Span(0, now, 0), b"empty")
+    assert await store.blocks(0, "ann", "words", limit=2) == [(early, b"\0\xff"), (middle, b"\0\xff")]
+    assert await store.blocks(0, "ann", "words", start=now + 3, limit=9) == [(late, b"\0\xff")]
+    assert await store.blocks(0, "nobody", "words", limit=9) == []
+
+    await store.apply(0, 1, [Drop("x"), Put("a", {"n": 1}), Unrank("a", "other")], at(2))
+    assert await store.blocks(0, "ann", "vectors", limit=9) == [(early, b"v")]
+    await store.apply(0, 2, [Drop("c"), Rescore("e", "owner", now + 10)], at(3))
+    await store.put_block(0, "ann", "words", early, b"read before the erasure")
+    assert await store.blocks(0, "ann", "words", limit=9) == [(middle, b"\0\xff")]
+    assert await store.blocks(0, "ann", "vectors", limit=9) == []
+    await store.discard(0)
+    await store.apply(0, 0, ops, at(3))
+    assert await store.blocks(0, "ann", "words", limit=9) == []

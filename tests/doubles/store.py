@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row
+from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row, Span
 from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.stores.matching import fits
 
@@ -21,6 +21,7 @@ class MemoryStore:
         self.all_places: dict[int, dict[tuple[str, str], tuple[str, int]]] = {}
         self._lists: dict[int, dict[str, set[int]]] = {}
         self.all_attachments: dict[int, dict[str, dict[str, bytes]]] = {}
+        self.all_blocks: dict[int, dict[tuple[str, str, Span], bytes]] = {}
         self._checkpoints: dict[int, Checkpoint] = {}
 
     async def apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
@@ -33,6 +34,8 @@ class MemoryStore:
         checked = [_as_json(op) for op in ops]
         rows = self.all_rows.setdefault(partition, {})
         places = self.all_places.setdefault(partition, {})
+        blocks = self.all_blocks.setdefault(partition, {})
+        before = dict(places) if blocks else {}
         for op in checked:
             if isinstance(op, Append):
                 self._lists.setdefault(partition, {}).setdefault(op.key, set()).update(op.offsets)
@@ -41,6 +44,9 @@ class MemoryStore:
         for op in ops:
             if isinstance(op, Drop):
                 self.all_attachments.get(partition, {}).pop(op.key, None)
+        for _, (index, score) in before.items() - places.items() if blocks else ():
+            for block in [block for block in blocks if block[0] == index and block[2].first <= score <= block[2].last]:
+                del blocks[block]
         self._checkpoints[partition] = checkpoint
         return "applied"
 
@@ -52,6 +58,7 @@ class MemoryStore:
         """Delete a partition's views and checkpoint."""
         for held in (self.all_rows, self.all_attachments, self.all_places, self._lists, self._checkpoints):
             held.pop(partition, None)
+        self.all_blocks.pop(partition, None)
 
     async def read_checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the stored checkpoint."""
@@ -110,6 +117,23 @@ class MemoryStore:
 
     async def attachments(self, partition: int, name: str, keys: Sequence[str]) -> Sequence[bytes | None]:
         return [self.all_attachments.get(partition, {}).get(key, {}).get(name) for key in keys]
+
+    async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
+        places = self.all_places.get(partition, {}).values()
+        if 0 < span.rows == sum(own == index and span.first <= score <= span.last for own, score in places):
+            self.all_blocks[partition] = {
+                block: kept
+                for block, kept in self.all_blocks[partition].items()
+                if block[:2] != (index, name) or block[2].last < span.first or block[2].first > span.last
+            } | {(index, name, span): value}
+
+    async def blocks(
+        self, partition: int, index: str, name: str, *, start: int = 0, limit: int
+    ) -> Sequence[tuple[Span, bytes]]:
+        blocks = self.all_blocks.get(partition, {}).items()
+        return sorted((at[2], value) for at, value in blocks if at[:2] == (index, name) and at[2].first >= start)[
+            :limit
+        ]
 
     async def close(self) -> None:
         """Do nothing."""

@@ -86,6 +86,14 @@ NO_END = 1 << 53
 """More than any offset or rank, and still exact as a float."""
 
 
+class Span(NamedTuple):
+    """All rows of an index with a score from `first` to `last`, both included, and how many they are."""
+
+    first: int
+    last: int
+    rows: int
+
+
 class Store(Protocol):
     """The views of one deployment: rows of JSON fields, and indexes that order row keys by an integer score."""
 
@@ -162,6 +170,21 @@ class Store(Protocol):
 
     async def attachments(self, partition: int, name: str, keys: Sequence[str]) -> Sequence[bytes | None]:
         """Return the attachment with this name of each row, or None."""
+        ...
+
+    async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
+        """Keep bytes that were computed from one or more consecutive rows of an index. Any reader may do this.
+
+        1. The block is ignored unless the span has exactly its number of rows, so it cannot bring back an erased one.
+        2. It replaces the blocks of this name that it overlaps.
+        3. When a row leaves its place in the span, the block is deleted in the same transaction.
+        """
+        ...
+
+    async def blocks(
+        self, partition: int, index: str, name: str, *, start: int = 0, limit: int
+    ) -> Sequence[tuple[Span, bytes]]:
+        """Return the first blocks with this name that begin at or after the score `start`, in order."""
         ...
 
 

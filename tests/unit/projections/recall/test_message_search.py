@@ -1,6 +1,7 @@
 """When messages are embedded, where their vectors are, and what each stage of the ranking does."""
 
 import asyncio
+import random
 import threading
 
 import numpy as np
@@ -14,6 +15,7 @@ from mnemolog.domain.values.times import from_text
 from mnemolog.domain.values.view_ops import Drop, Put, Rank
 from mnemolog.projections.embedding.encoding import Encoding, Tokens
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.recall import message_table
 from mnemolog.projections.recall.token_vectors import match_tokens, pack_tokens
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.views import keys
@@ -232,3 +234,69 @@ def test_packed_tokens_match_like_their_signs():
     packed = [pack_tokens(Tokens(range(len(text)), ["word"] * len(text), text)) for text in texts]
     expected = [(np.sign(text) @ query.T).max(axis=0) / 10 if len(text) else np.zeros(30) for text in texts]
     assert match_tokens(query, packed) == pytest.approx(np.array(expected), abs=1e-4)
+
+
+@pytest.fixture
+def small_blocks(monkeypatch):
+    for module in ("words.blocks", "recall.message_index"):
+        monkeypatch.setattr(f"mnemolog.projections.{module}.BLOCK_ROWS", 8)
+    monkeypatch.setattr("mnemolog.projections.words.blocks._LOOSE_ROWS", 3)
+    monkeypatch.setattr("mnemolog.projections.words.blocks._PAGE_ROWS", 5)
+
+
+def list_scores(history, query):
+    history.find(query)
+    answers = [history.ask(query, limit=100, for_prompt=mode, ongoing="a", skip_last=2) for mode in (False, True)]
+    return [[(hit.message["id"], hit.score) for hit in answer.hits] for answer in answers]
+
+
+@pytest.mark.usefixtures("small_blocks")
+@pytest.mark.parametrize("seed", range(3))
+def test_blocks_give_the_same_answers_as_rows_after_any_changes(history, monkeypatch, seed):
+    chance, stored, time = random.Random(seed), [], 0
+    words = ["tea", "milk", "Lisbon", "cats", "why?", "bread"]
+    for _ in range(12):
+        for _ in range(chance.randrange(12)):
+            time += chance.choice([0, 0, 1, 9])
+            fields = {"group": chance.choice("abc"), "role": chance.choice(["USER", "ASSISTANT", "TOOL"])}
+            stored.append(history.say(" ".join(chance.choices(words, k=2)), created=time, **fields))
+        if stored and chance.random() < 0.5:
+            history.write(Drop(stored.pop(chance.randrange(len(stored)))))
+        if chance.random() < 0.5:
+            history.restart()
+        answers = list_scores(history, "tea cats")
+    assert {name for _, name, _ in history.store.all_blocks[0]} == {"words", "vectors"}
+    monkeypatch.undo()
+    history.store.all_blocks[0].clear()
+    monkeypatch.setattr("mnemolog.projections.words.blocks._LOOSE_ROWS", 1_000)
+    history.restart()
+    assert list_scores(history, "tea cats") == answers
+    assert not history.store.all_blocks[0]
+
+
+@pytest.mark.usefixtures("small_blocks")
+@pytest.mark.parametrize("cause", ["deletion", "damage"])
+def test_a_new_process_splits_only_the_texts_of_a_lost_block(history, monkeypatch, cause):
+    stored, split = history.fill(81), []
+    history.find("filler")
+    if cause == "deletion":
+        history.write(Drop(stored[20]))
+    else:
+        for block in [block for block in history.store.all_blocks[0] if block[2].first == 16]:
+            history.store.all_blocks[0][block] = history.store.all_blocks[0][block][:-9] + b"!" * 9
+    history.restart()
+    monkeypatch.setattr(message_table, "extract_speech", lambda row: split.append(row["number"]) or row["content"])
+    hits, waiting = history.ask("number 21")
+    assert (hits[0].message["id"], waiting) == ("21", 0)
+    assert set(split) | {20} == {*range(16, 24), 80}
+    assert history.model.texts == ["number 21"]
+
+
+@pytest.mark.usefixtures("small_blocks")
+def test_a_store_that_cannot_be_written_is_searched_all_the_same(history, monkeypatch):
+    async def refuse(*_):
+        raise Unavailable
+
+    history.fill(30)
+    monkeypatch.setattr(history.store, "put_block", refuse)
+    assert history.find("number 7", limit=1) == ["filler number 7"]

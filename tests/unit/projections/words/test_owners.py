@@ -85,8 +85,9 @@ async def said(words: WordSearch, query: str) -> dict[str, tuple[float, bool]]:
 
 
 @pytest.mark.parametrize("seed", range(scale_examples(3)))
-def test_what_is_kept_of_texts_answers_as_if_it_were_read_anew(seed: int) -> None:
-    """To the last bit, however the texts came, changed and went."""
+def test_what_is_kept_of_texts_answers_as_if_it_were_read_anew(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """To the last bit, however the texts came, changed and went, and with or without stored blocks."""
+    monkeypatch.setattr("mnemolog.projections.words.blocks.BLOCK_ROWS", 100)
 
     async def story() -> None:
         owner = Owner(seed)
@@ -98,6 +99,9 @@ def test_what_is_kept_of_texts_answers_as_if_it_were_read_anew(seed: int) -> Non
             found = await said(kept, query)
             assert found == await said(WordSearch(owner.store), query)
             assert found.keys() == set(owner.ids)
+        assert owner.store.all_blocks[0]
+        owner.store.all_blocks[0].clear()
+        assert found == await said(WordSearch(owner.store), query)
 
     asyncio.run(story())
 

@@ -1,0 +1,181 @@
+"""Keep what searches need of an owner's rows in stored blocks, so that no process reads all texts again.
+
+1. A block stands for up to a thousand consecutive rows of an index. The store deletes it in the transaction that
+   erases one of them (`Store.put_block`), and the next reader makes this one block again.
+2. The blocks of an index begin at the score 0 and follow each other without a gap. The newest rows have none yet.
+3. Rows are read in pages, and the texts of only one block are in memory at a time.
+4. Blocks are a cache. One that is damaged counts as missing, and one that cannot be stored is used all the same.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import zlib
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from mnemolog.domain.ports.storage import Row, Span, Store
+from mnemolog.domain.values.errors import Unavailable
+
+_log = logging.getLogger(__name__)
+
+Entry = tuple[int, str, Row]
+"""A row as the store lists it, after its score and its key."""
+Fields = Mapping[str, Any]
+"""The content of a block: arrays of numbers, and values of JSON."""
+
+FORMAT = 1
+"""Raise this when the same rows give other fields, as with new rules for terms. Older blocks are then made again."""
+BLOCK_ROWS = 1_024
+_BLOCK_CHARACTERS = 1_000_000
+_LOOSE_ROWS = 64
+"""From so many rows after the last block on, they are put into one."""
+_PAGE_ROWS = 128
+_PAGE_BLOCKS = 8
+_WORDS = "words"
+_WORD_BYTES = 8
+
+
+class Block(NamedTuple):
+    """The fields that were made of the rows in a span."""
+
+    span: Span
+    fields: Fields
+
+
+class BlockShelf:
+    """The stored blocks of one index."""
+
+    def __init__(self, store: Store, partition: int, index: str) -> None:
+        self._store = store
+        self._partition = partition
+        self._index = index
+
+    async def read(self, name: str, seal: int = 0) -> AsyncIterator[Block]:
+        """Yield the intact blocks that were written with this name and seal, in order."""
+        start = 0
+        while True:
+            page = await self._store.blocks(self._partition, self._index, name, start=start, limit=_PAGE_BLOCKS)
+            for span, value in page:
+                if (fields := _unpack_block(value, span, seal)) is not None:
+                    yield Block(span, fields)
+            if len(page) < _PAGE_BLOCKS:
+                return
+            start = page[-1][0].last + 1
+            await asyncio.sleep(0)  # A store in a file never waits, and other requests must go on.
+
+    async def write(self, name: str, block: Block, seal: int = 0) -> None:
+        """Store a block, unless one of its rows is gone or the store cannot be written."""
+        try:
+            await self._store.put_block(self._partition, self._index, name, block.span, _pack_block(block, seal))
+        except Unavailable as error:
+            _log.debug("a block of the search index is not stored: %s", error)
+
+    async def load_words(
+        self, make_fields: Callable[[Sequence[Row]], Fields], *, stored: bool = True
+    ) -> tuple[list[Block], list[Entry]]:
+        """Return blocks for the index, and the newest rows, which are in none. Missing blocks are made on a thread.
+
+        Without `stored`, blocks are neither read nor written.
+        """
+        blocks: list[Block] = []
+
+        async def add_block(entries: Sequence[Entry], last: int) -> None:
+            span = Span(_find_start(blocks), last, len(entries))
+            fields = await asyncio.to_thread(make_fields, [row for _, _, row in entries])
+            blocks.append(Block(span, {**fields, "is_full": _is_full(len(entries), _count_characters(entries))}))
+            if stored:
+                await self.write(_WORDS, blocks[-1])
+
+        async def add_full_blocks(end: int | None) -> list[Entry]:
+            """Return the rows before `end` that are left over. Rows with one score stay together."""
+            entries: list[Entry] = []
+            characters = 0
+            async for entry in self._iterate_entries(_find_start(blocks), end):
+                if _is_full(len(entries), characters) and entry[0] != entries[-1][0]:
+                    await add_block(entries, entry[0] - 1)
+                    entries, characters = [], 0
+                entries.append(entry)
+                characters += len(entry[2]["content"])
+            return entries
+
+        for block in [block async for block in self.read(_WORDS)] if stored else ():
+            if _find_start(blocks) < block.span.first and (gap := await add_full_blocks(block.span.first)):
+                await add_block(gap, block.span.first - 1)
+            if _find_start(blocks) <= block.span.first:  # Otherwise another process has replaced the one before it.
+                blocks.append(block)
+        newest = await add_full_blocks(None)
+        if _count_settled(newest) >= _LOOSE_ROWS and blocks and not blocks[-1].fields["is_full"]:
+            blocks.pop()  # It grows, or short programs would leave many small blocks.
+            newest = await add_full_blocks(None)
+        if (settled := _count_settled(newest)) >= _LOOSE_ROWS:
+            await add_block(newest[:settled], newest[-1][0] - 1)
+            del newest[:settled]
+        return blocks, newest
+
+    async def _iterate_entries(self, start: int, end: int | None) -> AsyncIterator[Entry]:
+        after = (start, "")
+        while True:
+            page = await self._store.page(self._partition, self._index, after=after, limit=_PAGE_ROWS)
+            for entry in page:
+                if end is not None and entry[0] >= end:
+                    return
+                yield entry
+            if len(page) < _PAGE_ROWS:
+                return
+            after = page[-1][:2]
+
+
+def _find_start(blocks: Sequence[Block]) -> int:
+    return blocks[-1].span.last + 1 if blocks else 0
+
+
+def _is_full(rows: int, characters: int) -> bool:
+    return rows >= BLOCK_ROWS or characters >= _BLOCK_CHARACTERS
+
+
+def _count_characters(entries: Sequence[Entry]) -> int:
+    return sum(len(row["content"]) for _, _, row in entries)
+
+
+def _count_settled(entries: Sequence[Entry]) -> int:
+    """Return how many rows are below the highest score, which further rows may still get."""
+    return sum(score < entries[-1][0] for score, _, _ in entries)
+
+
+def _pack_block(block: Block, seal: int) -> bytes:
+    """Return a checksum, the length of a head, the head in JSON and the arrays, each at a multiple of eight bytes."""
+    arrays = {name: value for name, value in block.fields.items() if isinstance(value, np.ndarray)}
+    values = {name: value for name, value in block.fields.items() if name not in arrays}
+    layout = [(name, array.dtype.str, array.shape) for name, array in arrays.items()]
+    head = json.dumps([layout, values], separators=(",", ":"), ensure_ascii=False).encode(errors="surrogatepass")
+    parts = [len(head).to_bytes(_WORD_BYTES), head, *(array.tobytes() for array in arrays.values())]
+    body = b"".join(part.ljust(_align(len(part)), b"\0") for part in parts)
+    return _compute_checksum(body, block.span, seal) + body
+
+
+def _unpack_block(value: bytes, span: Span, seal: int) -> Fields | None:
+    """Return fields whose arrays are views of the bytes; None if the checksum is wrong."""
+    if value[:_WORD_BYTES] != _compute_checksum(memoryview(value)[_WORD_BYTES:], span, seal):
+        return None
+    start = 2 * _WORD_BYTES
+    head_bytes = int.from_bytes(value[_WORD_BYTES:start])
+    layout, values = json.loads(value[start : start + head_bytes])
+    fields = dict(values)
+    start += _align(head_bytes)
+    for name, kind, shape in layout:
+        fields[name] = np.ndarray(shape, kind, value, start)
+        start += _align(fields[name].nbytes)
+    return fields
+
+
+def _compute_checksum(body: bytes | memoryview, span: Span, seal: int) -> bytes:
+    return zlib.crc32(body, zlib.crc32(repr((FORMAT, seal, *span)).encode())).to_bytes(_WORD_BYTES)
+
+
+def _align(size: int) -> int:
+    return size + -size % _WORD_BYTES
