@@ -216,6 +216,14 @@ ROUTES: Mapping[str, Route] = {
         reads=True,
         example={"query": "What shall I cook?", "user": "ann", "budget": 1000},
     ),
+    "recall.advance_index": Route(
+        "POST",
+        "/index",
+        "conversations_index",
+        "Have a person's texts embedded, wait a few seconds, and get how many are left",
+        reads=True,
+        example={"user": "ann"},
+    ),
     "answers.page": Route(
         "GET",
         "/memories/{id}/answers",

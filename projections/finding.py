@@ -18,7 +18,7 @@ from typing import cast
 
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MemoryRow, is_current
-from mnemolog.domain.ports.search import PastMoment, Period, RankedMemory, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.search import IndexProgress, PastMoment, Period, RankedMemory, SearchAnswer, SearchQuestion
 from mnemolog.domain.ports.storage import Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
@@ -39,7 +39,14 @@ class HybridSearch:
     """Answers search queries."""
 
     def __init__(
-        self, store: Store, vectors: Vectors, indexed: WaitIndexed, *, wait: float, clock: Callable[[], int]
+        self,
+        store: Store,
+        vectors: Vectors,
+        indexed: WaitIndexed,
+        words: WordSearch,
+        *,
+        wait: float,
+        clock: Callable[[], int],
     ) -> None:
         """`wait` is how many seconds a strict query waits for the index."""
         self._store = store
@@ -47,7 +54,7 @@ class HybridSearch:
         self._fresh = Freshness(store, vectors, indexed)
         self._wait = wait
         self._clock = clock
-        self._words = WordSearch(store)
+        self._words = words
 
     async def find(self, partition: int, scope: Scope, question: SearchQuestion, query: LazyEncoding) -> SearchAnswer:
         """Return the best memories for a query. Raises Unavailable if it is strict and the index is behind."""
@@ -93,6 +100,15 @@ class HybridSearch:
                 unchanged = await self._words.find_unchanged(partition, scope, question.text, question.where, past.time)
         search = PastSearch(question, past, partial(self._vectors.search, scope))
         return SearchAnswer(await search.run(encoding, unchanged))
+
+    async def wait_for_index(self, partition: int, scope: Scope, query: LazyEncoding) -> IndexProgress:
+        """Wait a moment for an owner's memories to be indexed. Any query serves to look them up."""
+        index = keys.index("changed", *scope)
+        newest = await self._store.page(partition, index, limit=1, newest_first=True)
+        if not newest:
+            return IndexProgress(0, 0)
+        _, waiting = await self._wait_for_index(partition, scope, newest[0][0] + 1, SearchQuestion(query.text), query)
+        return IndexProgress(await self._store.count(partition, index), waiting)
 
     async def _wait_for_index(
         self, partition: int, scope: Scope, offset: int, question: SearchQuestion, query: LazyEncoding

@@ -1,6 +1,7 @@
 """Keep in memory what searches need of the owners who are being searched.
 
-1. Every few seconds each entry is checked, so that nothing of erased texts stays longer (guarantee 7).
+1. Every few seconds the entries are checked, so that nothing of erased texts stays longer (guarantee 7). While the
+   checkpoint of a partition stands still, nothing in it is erased, so one read checks all of its entries.
 2. The total size is limited; the owner who was searched longest ago goes first. The last one stays, whatever its size.
 """
 
@@ -8,12 +9,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
-from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.ports.storage import Checkpoint, Scope, Store
 from mnemolog.domain.values.errors import MnemologError
 
 _CHECK_SECONDS = 5.0
@@ -47,30 +48,46 @@ _T = TypeVar("_T", bound=CacheEntry)
 @dataclass(slots=True)
 class _Entry(Generic[_T]):
     owner: _T
+    partition: int
     size: int = 0
     idle: int = 0
+    searches: int = 0
+    is_suspect: bool = False
+    """Whether the last check met a search, which may have read its rows before an erasure."""
 
 
 class OwnerCache(Generic[_T]):
     """Belongs to one event loop. Using an owner takes the same time however many others there are."""
 
-    def __init__(self, most_bytes: int) -> None:
+    def __init__(self, store: Store, most_bytes: int) -> None:
+        self._store = store
         self._entries: OrderedDict[Scope, _Entry[_T]] = OrderedDict()
+        self._checkpoints: dict[int, Checkpoint | None] = {}
+        """By partition, a checkpoint that was read before any of its entries was last found valid."""
         self._most_bytes = most_bytes
-        self._size = 0
+        self.size = 0
+        """The number of bytes in memory, about."""
         self._checking: asyncio.Task[None] | None = None
 
-    @contextmanager
-    def use(self, scope: Scope, create: Callable[[], _T]) -> Iterator[_T]:
+    def list_owners(self) -> list[_T]:
+        """Return all that is kept."""
+        return [entry.owner for entry in list(self._entries.values())]
+
+    @asynccontextmanager
+    async def use(self, partition: int, scope: Scope, create: Callable[[], _T]) -> AsyncIterator[_T]:
         """Provide what is kept of an owner. Afterwards, make room for what it has grown by."""
-        entry = self._entries.get(scope) or self._entries.setdefault(scope, _Entry(create()))
+        if partition not in self._checkpoints:
+            self._checkpoints.setdefault(partition, await self._store.read_checkpoint(partition))
+        entry = self._entries.get(scope) or self._entries.setdefault(scope, _Entry(create(), partition))
         self._entries.move_to_end(scope)
         entry.idle = 0
+        entry.searches += 1
         if self._checking is None or self._checking.done():
             self._checking = asyncio.create_task(self._check_all(), name="mnemolog-owner-cache")
         try:
             yield entry.owner
         finally:
+            entry.searches -= 1
             if self._entries.get(scope) is entry:
                 self._measure(entry)
             else:
@@ -78,31 +95,48 @@ class OwnerCache(Generic[_T]):
 
     def _measure(self, entry: _Entry[_T]) -> None:
         size = entry.owner.size + _ENTRY_BYTES
-        self._size, entry.size = self._size + size - entry.size, size
-        while self._size > self._most_bytes and len(self._entries) > 1:
+        self.size, entry.size = self.size + size - entry.size, size
+        while self.size > self._most_bytes and len(self._entries) > 1:
             self._drop(next(iter(self._entries)))
 
     def _drop(self, scope: Scope) -> None:
         entry = self._entries.pop(scope)
-        self._size -= entry.size
+        self.size -= entry.size
         entry.owner.close()
 
     async def _check_all(self) -> None:
         while self._entries:
             await asyncio.sleep(_CHECK_SECONDS)
+            moved = await self._find_moved_partitions()
             for scope in list(self._entries):
                 await asyncio.sleep(0)  # a store in a file never waits, and searches must go on
-                if scope in self._entries:
-                    await self._check(scope, self._entries[scope])
+                if entry := self._entries.get(scope):
+                    await self._check(scope, entry, has_moved=entry.partition in moved)
 
-    async def _check(self, scope: Scope, entry: _Entry[_T]) -> None:
+    async def _find_moved_partitions(self) -> set[int]:
+        """Return the partitions with entries whose checkpoint has changed, or cannot be read."""
+        moved = {entry.partition for entry in self._entries.values()}
+        for partition in list(moved):
+            with suppress(MnemologError):
+                checkpoint = await self._store.read_checkpoint(partition)
+                if checkpoint == self._checkpoints[partition]:
+                    moved.remove(partition)
+                self._checkpoints[partition] = checkpoint
+        return moved
+
+    async def _check(self, scope: Scope, entry: _Entry[_T], *, has_moved: bool = True) -> None:
         entry.idle = 1 if entry.owner.busy else entry.idle + 1
-        valid = False
-        with suppress(MnemologError):
-            valid = entry.idle <= _IDLE_CHECKS and await entry.owner.is_valid()
+        valid = entry.idle <= _IDLE_CHECKS
+        if valid and (has_moved or entry.is_suspect):
+            entry.is_suspect = entry.searches > 0
+            try:
+                valid = await entry.owner.is_valid()
+            except MnemologError:
+                valid = False
         if self._entries.get(scope) is not entry:
             return
         if valid or not entry.idle:  # a search meanwhile has read it again
+            entry.is_suspect |= not valid
             self._measure(entry)
         else:
             self._drop(scope)

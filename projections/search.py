@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 
 from mnemolog.domain.ports.search import (
     FoundMemory,
+    IndexProgress,
     MessageAnswer,
     MessageQuestion,
     PastMoment,
@@ -24,6 +25,7 @@ from mnemolog.projections.recall.message_table import MessageTable
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.topic import Topic, read_topic
 from mnemolog.projections.vectors.freshness import WaitIndexed
+from mnemolog.projections.words.owners import WordSearch
 
 _ALL_TIMES = Period(-(1 << 62), 1 << 62)
 _EMBEDDED_QUERY = 1_000
@@ -42,6 +44,7 @@ class ScopedSearch:
         *,
         wait: float,
         partitions: int = 1,
+        cache_bytes: int = 256 << 20,
         behind: Callable[[], str] = lambda: "",
         clock: Callable[[], int] = lambda: time.time_ns() // 1_000,
     ) -> None:
@@ -50,8 +53,9 @@ class ScopedSearch:
         self._queries = QueryBatcher(embedder)
         self._wait = wait
         self._partitions = partitions
-        self._memories = HybridSearch(store, vectors, indexed, wait=wait, clock=clock)
-        self._messages = MessageSearch(store, embedder, wait=wait)
+        self._words = WordSearch(store, cache_bytes // 4)
+        self._memories = HybridSearch(store, vectors, indexed, self._words, wait=wait, clock=clock)
+        self._messages = MessageSearch(store, embedder, wait=wait, cache_bytes=cache_bytes * 3 // 4)
 
     async def search(self, scope: Scope, query: str, threshold: float, top: int) -> Sequence[FoundMemory]:
         """Return at most `top` memories with at least this similarity, best first. Raises Unavailable."""
@@ -86,6 +90,25 @@ class ScopedSearch:
             return SearchAnswer([]), await messages
         memories = self._memories.find(partition, scope, _ask_for_memories(question, topic), query)
         return await asyncio.gather(memories, messages)
+
+    async def advance_index(self, scope: Scope) -> IndexProgress:
+        """Have an owner's texts embedded, and wait a few seconds for that. Raises Unavailable if the model does."""
+        partition = self._find_partition(scope)
+        messages = await self._messages.advance_index(partition, scope)
+        memories = await self._memories.wait_for_index(partition, scope, self._encode("index"))
+        return IndexProgress(messages.total + memories.total, messages.waiting + memories.waiting)
+
+    async def wind_down(self) -> None:
+        """Embed waiting messages for a moment longer. Call this before a process ends that may have been short."""
+        await self._messages.wind_down()
+
+    def measure_cache(self) -> int:
+        """Return about how many bytes hold the indexes of the owners who were searched lately."""
+        return self._words.size + self._messages.size
+
+    def count_backlog(self) -> int:
+        """Return how many messages of those owners this process is still going to embed."""
+        return self._messages.count_backlog()
 
     def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet, as far as this process knows, or ""."""

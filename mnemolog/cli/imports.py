@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import shlex
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -20,6 +21,7 @@ from mnemolog.runtime.settings.settings import Settings
 
 _DAY_FIRST = {"day-first": True, "month-first": False}
 _SMALL = 100_000
+_QUICKLY_EMBEDDED = 64
 
 
 def add_import(parser: argparse.ArgumentParser) -> None:
@@ -52,7 +54,14 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     sys.stderr.writelines(f"mnemolog: {escape_controls(problem)}\n" for problem in report.notices + report.problems)
     if unlisted := report.failed - len(report.problems):
         sys.stderr.write(f"mnemolog: and {unlisted:,} more\n")
+    if report.new_messages + report.new_memories > _QUICKLY_EMBEDDED and not (options.dry_run or options.json):
+        sys.stdout.write(f"to search them by meaning at once, run: {escape_controls(_name_index_command(options))}\n")
     return int(report.failed > 0)
+
+
+def _name_index_command(options: argparse.Namespace) -> str:
+    named = {name: getattr(options, name, None) for name in ("user", "agent", "data", "to", "tenant")}
+    return shlex.join(["mnemolog", "index", *(f"--{name}={value}" for name, value in named.items() if value)])
 
 
 def _start_bar(stack: ExitStack) -> Callable[[int, int], None] | None:

@@ -36,6 +36,7 @@ _COMMANDS = {
     "context": "print what fits a question, as text for a prompt",
     "import": "import chats and memories from ChatGPT, Claude, Mem0, CSV, Markdown and others",
     "export": "write all data about a person as JSON, which `import` reads",
+    "index": "finish the indexing, so that a long history can be searched by meaning",
     "learn": "have a language model turn unread conversations into memories",
     "mcp": "give an agent its memory as tools, over standard input and output",
     "hooks": "give Claude Code or Codex a memory of each project",

@@ -64,4 +64,4 @@ def print_row(*cells: object) -> None:
 def warn_of_missing(count: int) -> None:
     """Say that the newest texts could not be searched by meaning yet."""
     if count:
-        sys.stderr.write(f"mnemolog: not yet indexed by meaning: {count:,}\n")
+        sys.stderr.write(f"mnemolog: not yet indexed by meaning: {count:,}; `mnemolog index` finishes that\n")

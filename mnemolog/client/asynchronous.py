@@ -17,6 +17,7 @@ from typing import Any, Literal, Self, TypeVar
 from mnemolog.client import corrections, learning, personal_data, recall, requests, turns
 from mnemolog.client.corrections import AsyncApplier, AsyncErasurePlan, AsyncUndoPlan
 from mnemolog.client.errors import TooLarge
+from mnemolog.client.indexing import PAUSE_SECONDS, IndexWait, OnIndexed
 from mnemolog.client.learning import Learned, LearningEstimate, Origin
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
 from mnemolog.client.recall import Context, GivenItems, MessageHits, Sources
@@ -382,6 +383,30 @@ class AsyncMemory:
         """
         among = {"user": user, "agent": agent, "conversation": conversation, "since": since, "until": until}
         return await self.send(recall.search_messages(query, limit=limit, prefer_user=prefer_user, now=now, **among))
+
+    async def wait_indexed(
+        self,
+        *,
+        user: Name | None = None,
+        agent: Name = "assistant",
+        patience: float = 60.0,
+        on_progress: OnIndexed | None = None,
+    ) -> int:
+        """Wait until all memories and messages of a person can be searched by meaning; return how many they are.
+
+        Raises Unavailable after `patience` seconds without progress.
+        """
+        wait = IndexWait(user, agent, patience, on_progress)
+        while True:
+            try:
+                state = await self.send(wait.request)
+            except Unavailable as error:
+                wait.tolerate(error)
+            else:
+                wait.record(state)
+            if wait.is_done:
+                return wait.total
+            await asyncio.sleep(PAUSE_SECONDS)
 
     async def context(  # noqa: PLR0913 -- what can be asked for, by name
         self,

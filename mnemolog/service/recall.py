@@ -26,6 +26,8 @@ from mnemolog.service.outdated import find_corrections
 from mnemolog.service.recall_models import (
     ContextItem,
     ContextRequest,
+    IndexRequest,
+    IndexState,
     MessageHit,
     MessageHits,
     MessageSearchRequest,
@@ -115,6 +117,13 @@ class Recall(UseCases):
             missing=sum(answer.waiting for both in answers for answer in both),
             pinned_omitted=block.pinned_omitted + pinned_unread,
         )
+
+    @use_case()
+    async def advance_index(self, ctx: Context, request: IndexRequest) -> IndexState:
+        """Have the texts of an agent and a person embedded, wait a few seconds, and return how many are left."""
+        scope = Scope(ctx.tenant, request.agent, ctx.principal.require_user(request.user))
+        total, missing = await self.ports.search.advance_index(scope)
+        return IndexState(total=total, missing=missing)
 
     async def _choose_query(self, scope: Scope, query: str, request: ContextRequest) -> str | None:
         """Return what to search for a turn, or None for small talk."""

@@ -44,6 +44,20 @@ class MessageSearchRequest(RecallOptions):
     limit: Annotated[int, Field(ge=1, le=100)] = 10
 
 
+class IndexRequest(RequestModel):
+    """Whose memories and messages to index."""
+
+    user: User = None
+    agent: Agent = DEFAULT_AGENT
+
+
+class IndexState(ResultModel):
+    """How many texts there are, and how many of them cannot be searched by meaning yet."""
+
+    total: int
+    missing: int
+
+
 class ContextOptions(RecallOptions):
     """The options that a context and a turn share."""
 

@@ -21,6 +21,7 @@ LOT = 16
 """Short texts that one core embeds at a time. Larger batches are no cheaper for each text."""
 TURN_TOKENS = 2_048
 """Tokens that go through a model at once: a fraction of a second's work."""
+_MOST_PADDING_TOKENS = 24
 LONGEST_WINDOW = 1_024
 """Tokens. Attention needs memory by their square: about 200 MiB here, 13 GiB for 8,192."""
 
@@ -51,14 +52,20 @@ def pack_batches(
 ) -> Iterator[list[Item]]:
     """Yield the items in batches of at most `most` items and about `most_tokens` tokens.
 
-    Pass the items sorted by length: a batch is padded to its last item.
+    Pass the items sorted by length: a batch is padded to its last item. A batch also ends where its padding would cost
+    more than another run of the model.
     """
     batch: list[Item] = []
+    own_tokens = 0
     for item, length in zip(items, tokens, strict=True):
-        if batch and (len(batch) == most or (len(batch) + 1) * length > most_tokens):
+        padded = (len(batch) + 1) * length
+        padding = padded - own_tokens - length
+        if batch and (len(batch) == most or padded > most_tokens or padding > _MOST_PADDING_TOKENS):
             yield batch
             batch = []
+            own_tokens = 0
         batch.append(item)
+        own_tokens += length
     if batch:
         yield batch
 

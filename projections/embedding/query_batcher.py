@@ -107,7 +107,9 @@ class LazyEncoding:
     """A query's encoding, made when the first of several searches asks for it."""
 
     def __init__(self, batcher: QueryBatcher, text: str, seconds: float) -> None:
-        self._batcher, self._text, self._seconds = batcher, text, seconds
+        self.text = text
+        self._batcher = batcher
+        self._seconds = seconds
         self._lock = asyncio.Lock()
         self._encoding: Encoding | None = None
 
@@ -115,5 +117,5 @@ class LazyEncoding:
         """Return the encoding. Raises TimeoutError after `seconds`, and what the model raises."""
         async with asyncio.timeout(self._seconds), self._lock:
             if self._encoding is None:
-                self._encoding = await self._batcher.encode(self._text)
+                self._encoding = await self._batcher.encode(self.text)
         return self._encoding

@@ -17,6 +17,7 @@ import numpy as np
 
 from mnemolog.domain.ports.storage import Scope, Span, Store
 from mnemolog.domain.values.errors import MnemologError
+from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.recall.message_table import MessageTable, make_block_fields, quantise_vectors
 from mnemolog.projections.recall.message_vectors import STORED_FLOAT, TOKENS, VECTOR, MessageVectors
 from mnemolog.projections.views import keys
@@ -38,7 +39,7 @@ class MessageIndex:
         self._index = keys.by_owner("messages", *scope)
         self._shelf = BlockShelf(store, partition, self._index)
         self._lock = asyncio.Lock()
-        self._embedding: asyncio.Task[None] | None = None
+        self._embedding: asyncio.Task[MnemologError | None] | None = None
         self._hidden_below = 0
         self._clear()
 
@@ -49,6 +50,7 @@ class MessageIndex:
         self._count = 0
         """How many rows were read, also those that are not searched."""
         self._count_at_load = 0
+        self._last_queries: dict[str, Encoding] = {}
         self._loaded = 0
         """Up to which position stored vectors were looked for."""
         self._without_vector_block: dict[Span, slice] = {}
@@ -57,7 +59,8 @@ class MessageIndex:
     @property
     def size(self) -> int:
         """The number of bytes in memory, about."""
-        return self._table.size
+        queries = self._last_queries.values()
+        return self._table.size + sum(query.tokens.vectors.nbytes for query in queries if query.tokens)
 
     @property
     def busy(self) -> bool:
@@ -165,19 +168,34 @@ class MessageIndex:
             table.embedded[:] = False
         return {place: tokens for place, tokens in zip(places, stored, strict=True) if tokens is not None}
 
-    def start_embedding(self) -> asyncio.Task[None]:
-        """Return the task that embeds until every message has its vectors."""
+    def remember_query(self, text: str, encoding: Encoding) -> None:
+        """Keep a query's encoding for the message with its text, which callers store before or after the search.
+
+        Only the models with token vectors are known to encode a query like a stored text. The query before it is kept,
+        too, as its message may be embedded only now.
+        """
+        if encoding.tokens is not None:
+            self._last_queries = dict([*self._last_queries.items()][-1:]) | {text: encoding}
+
+    def count_unembedded(self) -> int:
+        """Return how many messages have no vector, as far as stored ones were looked for."""
+        return int(np.count_nonzero(~self._table.embedded))
+
+    def start_embedding(self) -> asyncio.Task[MnemologError | None]:
+        """Return the task that embeds until every message has its vectors, or returns the error that stops it."""
         if self._embedding is None or self._embedding.done():
             self._embedding = asyncio.create_task(self._embed_all(), name="mnemolog-messages")
         return self._embedding
 
-    async def _embed_all(self) -> None:
+    async def _embed_all(self) -> MnemologError | None:
         try:
             await self._vectors.wait_for_model()
             while await self._embed_lot():
                 pass
         except MnemologError as error:
             _log.warning("messages are not embedded until the next search: %s", error)
+            return error
+        return None
 
     async def _embed_lot(self) -> bool:
         """Embed the newest messages without a vector; return whether there were any."""
@@ -190,7 +208,7 @@ class MessageIndex:
         rows = self.make_keys(table, places)
         vectors = await self._vectors.read(self._partition, VECTOR, rows)  # another gateway may have been faster
         if not any(vectors):
-            vectors = await self._vectors.embed(self._partition, rows)
+            vectors = await self._vectors.embed(self._partition, rows, self._last_queries)
         async with self._lock:
             _set_vectors(table, places, vectors)
         return any(vectors)

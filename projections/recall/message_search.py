@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from itertools import islice
 from typing import cast
 
@@ -17,7 +17,7 @@ import numpy as np
 
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MessageRow
-from mnemolog.domain.ports.search import MessageAnswer, MessageQuestion, RankedMessage
+from mnemolog.domain.ports.search import IndexProgress, MessageAnswer, MessageQuestion, RankedMessage
 from mnemolog.domain.ports.storage import Embedder, Scope, Store
 from mnemolog.domain.speech import extract_speech
 from mnemolog.domain.values.conditions import Condition
@@ -37,7 +37,8 @@ Rows = dict[int, MessageRow | None]
 """Messages by their position; None for those that may not be shown."""
 
 _MOST_ROWS = 2_000
-_MOST_BYTES = 512 << 20
+_LAST_SECONDS = 1.0
+"""How long a process that ends goes on embedding."""
 _FEW, _MOMENT = 64, 2.0
 """For up to so many messages without a vector, a search waits up to so many seconds."""
 
@@ -45,24 +46,58 @@ _FEW, _MOMENT = 64, 2.0
 class MessageSearch:
     """Belongs to one event loop."""
 
-    def __init__(self, store: Store, embedder: Embedder, *, wait: float) -> None:
+    def __init__(self, store: Store, embedder: Embedder, *, wait: float, cache_bytes: int) -> None:
         """`wait` is the most seconds to wait for vectors."""
         self._store = store
         self._vectors = MessageVectors(store, embedder)
-        self._indexes = OwnerCache[MessageIndex](_MOST_BYTES)
+        self._indexes = OwnerCache[MessageIndex](store, cache_bytes)
         self._wait = min(wait, _MOMENT)
+        self._model_wait = wait
+
+    @property
+    def size(self) -> int:
+        """The number of bytes in memory, about."""
+        return self._indexes.size
+
+    def count_backlog(self) -> int:
+        """Return how many messages this process is still going to embed."""
+        return sum(index.count_unembedded() for index in self._indexes.list_owners() if index.busy)
+
+    async def advance_index(self, partition: int, scope: Scope) -> IndexProgress:
+        """Embed an owner's messages, and wait a moment for that. Raises what has stopped the embedding."""
+        async with self._use_index(partition, scope) as index:
+            async with index.open_table() as table:
+                if not len(table):
+                    return IndexProgress(0, 0)
+            done, _ = await asyncio.wait([index.start_embedding()], timeout=_MOMENT)
+            for task in done:
+                if not task.cancelled() and (error := task.result()):
+                    raise error
+            async with index.open_table() as table:
+                if self._vectors.has_model:
+                    await index.load_vectors(table)
+                return IndexProgress(len(table), index.count_unembedded())
+
+    async def wind_down(self) -> None:
+        """If messages are being embedded, wait for the first lot and then a moment, so that each run makes progress."""
+        tasks = [index.start_embedding() for index in self._indexes.list_owners() if index.busy]
+        if not tasks:
+            return
+        first_lot = asyncio.create_task(self._vectors.has_stored.wait())
+        await asyncio.wait([first_lot, *tasks], timeout=self._model_wait, return_when=asyncio.FIRST_COMPLETED)
+        first_lot.cancel()
+        await asyncio.wait(tasks, timeout=min(self._wait, _LAST_SECONDS))
 
     async def read_topic(self, partition: int, scope: Scope, question: MessageQuestion) -> Topic:
         """Return what a question is about, among an owner's messages. This needs no model."""
-        with self._use_index(partition, scope) as index:
-            async with index.open_table() as table:
-                return read_topic(question, table)
+        async with self._use_index(partition, scope) as index, index.open_table() as table:
+            return read_topic(question, table)
 
     async def find(
         self, partition: int, scope: Scope, question: MessageQuestion, topic: Topic, query: LazyEncoding
     ) -> MessageAnswer:
         """Return the best messages for a question. Raises Unavailable if the view cannot be read."""
-        with self._use_index(partition, scope) as index:
+        async with self._use_index(partition, scope) as index:
             encoding = None
             with suppress(Unavailable, TimeoutError):
                 encoding = await self._wait_for_vectors(index, question, query)
@@ -84,8 +119,8 @@ class MessageSearch:
 
         return MessageAnswer(await _collect_hits(ranking, question.limit, read_rows), missing)
 
-    def _use_index(self, partition: int, scope: Scope) -> AbstractContextManager[MessageIndex]:
-        return self._indexes.use(scope, lambda: MessageIndex(self._store, self._vectors, partition, scope))
+    def _use_index(self, partition: int, scope: Scope) -> AbstractAsyncContextManager[MessageIndex]:
+        return self._indexes.use(partition, scope, lambda: MessageIndex(self._store, self._vectors, partition, scope))
 
     async def _wait_for_vectors(
         self, index: MessageIndex, question: MessageQuestion, query: LazyEncoding
@@ -96,6 +131,7 @@ class MessageSearch:
                 return None
             missing = _count_missing(table, question)
         encoding = await query.get()
+        index.remember_query(query.text, encoding)
         await self._vectors.wait_for_model()
         if missing:
             async with index.open_table() as table:

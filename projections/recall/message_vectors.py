@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import zlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
@@ -43,6 +43,13 @@ class MessageVectors:
         self._embedder = embedder
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="mnemolog-messages")
         self._model: int | None = None
+        self.has_stored = asyncio.Event()
+        """Set when the first vectors are stored."""
+
+    @property
+    def has_model(self) -> bool:
+        """Whether `wait_for_model` has returned."""
+        return self._model is not None
 
     async def wait_for_model(self) -> None:
         """Call this before the other methods. Raises Unavailable."""
@@ -60,15 +67,22 @@ class MessageVectors:
         stored = await self._store.attachments(partition, name, keys)
         return [one[_CHECKSUM:] if one and one == self._seal(one[_CHECKSUM:]) else None for one in stored]
 
-    async def embed(self, partition: int, keys: Sequence[str]) -> list[bytes | None]:
-        """Embed messages, store the results, and return each VECTOR; None for those that are gone."""
+    async def embed(self, partition: int, keys: Sequence[str], known: Mapping[str, Encoding]) -> list[bytes | None]:
+        """Embed messages, store the results, and return each VECTOR; None for those that are gone.
+
+        Texts that are `known` do not go through the model again.
+        """
         rows = {key: row for key, row in zip(keys, await self._store.rows(partition, keys), strict=True) if row}
+        encodings = {key: known[text] for key, row in rows.items() if (text := cut_for_model(row)) in known}
+        if others := [key for key in rows if key not in encodings]:
+            encodings |= zip(others, await self._encode([rows[key] for key in others]), strict=True)
         vectors: dict[str, bytes] = {}
         attachments = []
-        for key, (vector, tokens, *_) in zip(rows, await self._encode(list(rows.values())), strict=True):
+        for key, (vector, tokens, *_) in encodings.items():
             vectors[key] = np.asarray(vector, STORED_FLOAT).tobytes()
             attachments += [(key, VECTOR, self._seal(vectors[key])), (key, TOKENS, self._seal(pack_tokens(tokens)))]
         await self._store.attach(partition, attachments)
+        self.has_stored.set()
         return [vectors.get(key) for key in keys]
 
     async def _encode(self, rows: Sequence[Row]) -> Sequence[Encoding]:

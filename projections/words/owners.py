@@ -22,7 +22,6 @@ from mnemolog.projections.words.metadata import Meeting, Metadata
 from mnemolog.projections.words.scoring import Scores, TermIndex, make_postings
 from mnemolog.projections.words.terms import hash_text
 
-_MOST_BYTES = 64 << 20
 _FIRST, _FEW = 8, 500
 """How many changed memories are looked for at first, and at most: with more, the blocks are loaded again."""
 _SUMMARY = ("id", "text_version", "metadata", "created", "updated", "retired")
@@ -222,10 +221,15 @@ class _Owner:
 class WordSearch:
     """Searches by words; belongs to one event loop."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, cache_bytes: int = 64 << 20) -> None:
         """`store` has the views with the texts."""
         self._store = store
-        self._owners = OwnerCache[_Owner](_MOST_BYTES)
+        self._owners = OwnerCache[_Owner](store, cache_bytes)
+
+    @property
+    def size(self) -> int:
+        """The number of bytes in memory, about."""
+        return self._owners.size
 
     async def search(self, partition: int, scope: Scope, query: str, where: Condition | None = None) -> WordMatches:
         """Return the score of each text of a scope for a query, and which meet a condition."""
@@ -238,5 +242,5 @@ class WordSearch:
         return (await self._refresh(partition, scope)).find_unchanged(query, where, time)
 
     async def _refresh(self, partition: int, scope: Scope) -> _Memories:
-        with self._owners.use(scope, lambda: _Owner(self._store, partition, scope)) as owner:
+        async with self._owners.use(partition, scope, lambda: _Owner(self._store, partition, scope)) as owner:
             return await owner.refresh()

@@ -223,12 +223,13 @@ def _recalls(owner: Party, stranger: Party) -> set[tuple[str, str]]:
         field = "items" if body is question else "changes"
         assert owner.v1.post(path, body).json()[field], path
         assert stranger.v1.post(path, body).json()[field] == [], path
+    assert owner.v1.post("/index", whose).json()["total"] > stranger.v1.post("/index", whose).json()["total"]
     secret = {"user": "i", "containing": "treasure"}
     ids = [item["id"] for item in owner.v1.post("/forget/preview", secret).json()["items"]]
     assert ids
     assert stranger.v1.post("/forget/preview", secret).json()["items"] == []
     assert stranger.v1.post("/forget", {"user": "i", "ids": ids}).json() == {"memories": 0, "messages": 0}
-    return {("POST", path) for path in (*reads, "/undo", "/forget/preview", "/forget")}
+    return {("POST", path) for path in (*reads, "/index", "/undo", "/forget/preview", "/forget")}
 
 
 def _remembers(stranger: Party) -> set[tuple[str, str]]:

@@ -44,6 +44,7 @@ def list_all_reads(ids, erasures):
             ("POST", path, {"user": "ann", "query": "tea"})
             for path in ("/memories/search", "/messages/search", "/context")
         ),
+        ("POST", "/index", {"user": "ann"}),
         ("POST", "/v1/admin/retentionConfig/preview", {"messageDays": 30}),
     ]
 

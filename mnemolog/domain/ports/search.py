@@ -137,6 +137,13 @@ class MessageAnswer(NamedTuple):
     waiting: int = 0
 
 
+class IndexProgress(NamedTuple):
+    """How many texts an owner has, and how many of them cannot be searched by meaning yet."""
+
+    total: int
+    waiting: int
+
+
 class Search(Protocol):
     """Search within exactly one scope."""
 
@@ -166,6 +173,10 @@ class Search(Protocol):
 
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
         """Return the best memories and the best messages, from one run of the model."""
+        ...
+
+    async def advance_index(self, scope: Scope) -> IndexProgress:
+        """Have an owner's texts embedded, and wait a few seconds for that. Raises `Unavailable` if the model does."""
         ...
 
     def explain_lag(self) -> str:

@@ -77,6 +77,7 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                 index.wait_indexed,
                 wait=settings.search_wait,
                 partitions=held.partitions,
+                cache_bytes=settings.search_cache_mib << 20,
                 behind=index.explain_lag,
             )
 

@@ -96,8 +96,10 @@ class Parts:
             self._asked,
             self.index.wait_indexed,
             wait=settings.search_wait,
+            cache_bytes=settings.search_cache_mib << 20,
             behind=self.index.explain_lag,
         )
+        self.search = open_search()
         if settings.extract_url:
             from mnemolog.runtime.extraction.loop import ExtractionLoop, build_learner
 
@@ -110,7 +112,7 @@ class Parts:
             deployment=DataFolder(settings),
             store=core.store,
             propose=propose_each(core.commands.submit),
-            search=WatchedSearch(open_search(), watch.metrics),
+            search=WatchedSearch(self.search, watch.metrics),
             embedder=self._asked,
             ready=self._check_readiness,
             recorder=counted,

@@ -50,7 +50,15 @@ class ExtractionRole:
 
             index = await stack.enter_async_context(open_remote_search(settings))
             vectors, indexed = index.loading, index.wait_indexed
-        search = ScopedSearch(store, vectors, vectors, indexed, wait=settings.search_wait, partitions=partitions)
+        search = ScopedSearch(
+            store,
+            vectors,
+            vectors,
+            indexed,
+            wait=settings.search_wait,
+            partitions=partitions,
+            cache_bytes=settings.search_cache_mib << 20,
+        )
         propose = propose_each(self._held.commands.submit)
         learner = build_learner(settings, propose, store, partitions, search, vectors if by_meaning else None)
         return ExtractionLoop(settings, store, learner, partitions, lambda: sorted(self._assignment.partitions))

@@ -13,16 +13,17 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from mnemolog.domain.codec import trace_of
 from mnemolog.domain.ports.search import (
     FoundMemory,
+    IndexProgress,
     MessageAnswer,
     MessageQuestion,
     PastMoment,
-    Search,
     SearchAnswer,
     SearchQuestion,
 )
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.records import CommandRecord, FactRecord, Transaction
 from mnemolog.domain.values.times import from_text
+from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.monitoring.logs import bind_trace_id
 from mnemolog.runtime.monitoring.metrics import Metrics, list_decisions, result_of
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
@@ -130,10 +131,12 @@ class MeasuredRequest:
 class WatchedSearch:
     """The port `Search`, with measurement of its time."""
 
-    def __init__(self, search: Search, metrics: Metrics) -> None:
+    def __init__(self, search: ScopedSearch, metrics: Metrics) -> None:
         """`search` does the searching."""
         self._search = search
         self._metrics = metrics
+        metrics.search_cache.set_function(search.measure_cache)
+        metrics.unembedded.set_function(search.count_backlog)
 
     async def search(self, scope: Scope, query: str, threshold: float, top: int) -> Sequence[FoundMemory]:
         """Search, and measure the time."""
@@ -158,6 +161,10 @@ class WatchedSearch:
         """Search memories and messages, and measure the time."""
         with self._time_search():
             return await self._search.find_both(scope, question)
+
+    async def advance_index(self, scope: Scope) -> IndexProgress:
+        """Wait for the index, which is not measured."""
+        return await self._search.advance_index(scope)
 
     def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet."""

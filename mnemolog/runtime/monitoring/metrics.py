@@ -103,6 +103,12 @@ class Metrics:
             buckets=_FAST,
             registry=registry,
         )
+        self.search_cache = Gauge(
+            "mnemolog_search_cache_bytes", "Memory that holds the indexes of people searched lately.", registry=registry
+        )
+        self.unembedded = Gauge(
+            "mnemolog_messages_unembedded", "Messages of those people that wait for a vector.", registry=registry
+        )
 
         # ---- retention
         self.retention_runs = Counter(

@@ -44,6 +44,7 @@ _LEAST = {
     "learn_after": 0,
     "linger": 0,
     "learn_tokens": 0,
+    "search_cache_mib": 1,
     "token_seconds": 1,
     "command_days": 1,
     "retention_rate": 1,

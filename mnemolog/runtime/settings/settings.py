@@ -65,6 +65,7 @@ class Settings:
     ] = ""
     write_wait: Annotated[float, "seconds that a write may take until it is answered with 504 or 500"] = 10.0
     search_wait: Annotated[float, "seconds that a search waits for new memories to be indexed"] = 5.0
+    search_cache_mib: Annotated[int, "MiB that a process keeps of the search indexes of people searched lately"] = 256
     search_exact: Annotated[bool, "compare every memory of owners with over 100,000 on a Qdrant server"] = False
     token_seconds: Annotated[int, "how long an OAuth2 access token is valid, in seconds"] = 43_199
     tenant_rate: Annotated[

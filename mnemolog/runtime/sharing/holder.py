@@ -281,6 +281,8 @@ class HolderThread(threading.Thread):
         ) as dispatcher:
             self.dispatcher.set_result(dispatcher)
             await self._stopping.wait()
+            if not self.interrupted and not parts.failed:
+                await parts.search.wind_down()
         parts.interrupted = self.interrupted
 
 

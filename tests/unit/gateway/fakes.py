@@ -36,7 +36,14 @@ from mnemolog.domain.ports.queries import (
     TokenRow,
 )
 from mnemolog.domain.ports.retention import Category
-from mnemolog.domain.ports.search import FoundMemory, MessageAnswer, RankedMemory, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.search import (
+    FoundMemory,
+    IndexProgress,
+    MessageAnswer,
+    RankedMemory,
+    SearchAnswer,
+    SearchQuestion,
+)
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.domain.values.ids import make_id
@@ -402,6 +409,9 @@ class World:
 
     async def find_messages(self, *_: object) -> MessageAnswer:
         return MessageAnswer([])
+
+    async def advance_index(self, *_: object) -> IndexProgress:
+        return IndexProgress(0, 0)
 
     async def find_both(self, *_: object) -> tuple[SearchAnswer, MessageAnswer]:
         return SearchAnswer([]), MessageAnswer([])

@@ -66,6 +66,7 @@ ROUTES = {
     "conversations_search": Row(403, 200, ANN | {"query": "treasure"}),
     "conversations_context": Row(403, 200, ANN | {"query": "treasure"}),
     "conversations_read_message": Row(404, 404, id="{message}"),
+    "conversations_index": Row(403, 200, ANN),
     "conversations_given": Row(404, 404, id="{message}"),
     "people_list": Row(200, 200),
     "people_show": BY_ID,

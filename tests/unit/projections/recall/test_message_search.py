@@ -3,6 +3,7 @@
 import asyncio
 import random
 import threading
+from collections import Counter
 
 import numpy as np
 import pytest
@@ -13,6 +14,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START
 from mnemolog.domain.values.times import from_text
 from mnemolog.domain.values.view_ops import Drop, Put, Rank
+from mnemolog.projections.embedding.batching import pack_batches
 from mnemolog.projections.embedding.encoding import Encoding, Tokens
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.recall import message_table
@@ -125,9 +127,9 @@ def test_erased_words_leave_the_cache_without_another_search(history, monkeypatc
     monkeypatch.setattr("mnemolog.projections.owner_cache._IDLE_CHECKS", 10**9)
     secret, cache = history.say("my secret"), history.search._messages._indexes
     history.find("secret")
-    assert cache._size
+    assert cache.size
     history.write(Drop(secret))
-    history.until(lambda: not cache._entries and not cache._size)
+    history.until(lambda: not cache._entries and not cache.size)
 
 
 @pytest.mark.parametrize("cause", ["model", "rebuild", "damage"])
@@ -300,3 +302,49 @@ def test_a_store_that_cannot_be_written_is_searched_all_the_same(history, monkey
     history.fill(30)
     monkeypatch.setattr(history.store, "put_block", refuse)
     assert history.find("number 7", limit=1) == ["filler number 7"]
+
+
+@pytest.mark.parametrize("stored_first", [True, False])
+def test_a_query_that_is_stored_as_a_message_goes_through_the_model_once(history, stored_first):
+    history.say("green tea")
+    if stored_first:
+        history.say("which tea")
+    history.ask("which tea")
+    if not stored_first:
+        history.say("which tea")
+    assert history.ask("next turn").waiting == 0
+    assert history.model.texts.count("which tea") == 1
+
+
+def test_an_idle_cache_reads_one_checkpoint_however_many_owners_it_has(history, monkeypatch):
+    monkeypatch.setattr("mnemolog.projections.owner_cache._CHECK_SECONDS", 0.01)
+    owners = [ANN._replace(invoker=str(number)) for number in range(5)]
+    for scope in owners:
+        history.say("tea", scope)
+    for scope in owners:
+        history.run(history.search.advance_index(scope))
+    reads = Counter()
+    for name in ("page", "count", "read_checkpoint"):
+        read = getattr(history.store, name)
+        monkeypatch.setattr(history.store, name, lambda *a, n=name, r=read, **k: reads.update([n]) or r(*a, **k))
+    history.until(lambda: reads["read_checkpoint"] >= 3)
+    assert list(reads) == ["read_checkpoint"]
+    assert len(history.search._messages._indexes.list_owners()) == 5
+
+
+def test_the_cache_keeps_to_its_budget_and_tells_its_backlog(history):
+    history.search = ScopedSearch(history.store, None, history.model, None, wait=60, cache_bytes=50_000)
+    for scope in [ANN._replace(invoker=str(number)) for number in range(20)]:
+        history.say("tea", scope)
+        history.run(history.search.advance_index(scope))
+    assert 0 < history.search.measure_cache() <= 50_000
+    history.fill()
+    history.model.gate.clear()
+    history.ask("tea")
+    assert history.search.count_backlog() == 100
+    history.model.gate.set()
+    history.until(lambda: not history.search.count_backlog())
+
+
+def test_a_short_text_is_not_padded_to_a_long_one():
+    assert list(pack_batches("abcde", [10, 12, 14, 200, 205], 16)) == [["a", "b", "c"], ["d", "e"]]

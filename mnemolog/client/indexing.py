@@ -1,0 +1,48 @@
+"""How both clients wait until a person's texts can be searched by meaning."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from mnemolog.client.models import Json
+from mnemolog.client.requests import ClientRequest, Name, make_request
+from mnemolog.domain.values.errors import Unavailable
+
+OnIndexed = Callable[[int, int], None]
+"""Called with the number of texts that are indexed, and the number of all."""
+
+PAUSE_SECONDS = 0.2
+
+
+class IndexWait:
+    """One wait: send `request` and `record` its result until `is_done`, with a pause in between."""
+
+    def __init__(self, user: Name | None, agent: Name, patience: float, on_progress: OnIndexed | None) -> None:
+        self.request: ClientRequest[Json] = make_request("recall.advance_index", dict, user=user, agent=agent)
+        self.total = 0
+        self._missing: int | None = None
+        self._patience = patience
+        self._deadline = time.monotonic() + patience
+        self._on_progress = on_progress
+
+    @property
+    def is_done(self) -> bool:
+        """Whether all texts are indexed."""
+        return self._missing == 0
+
+    def record(self, state: Json) -> None:
+        """Take an answer. Raises Unavailable if the index has stood still for too long."""
+        if (state["total"], state["missing"]) != (self.total, self._missing):
+            self._deadline = time.monotonic() + self._patience
+        elif time.monotonic() >= self._deadline:
+            message = f"{self._missing:,} texts are not indexed, and none was for {self._patience:g} seconds"
+            raise Unavailable(message)
+        self.total, self._missing = state["total"], state["missing"]
+        if self._on_progress is not None:
+            self._on_progress(self.total - state["missing"], self.total)
+
+    def tolerate(self, error: Unavailable) -> None:
+        """Raise the error once the patience is used up. Until then, the model may still be loading."""
+        if time.monotonic() >= self._deadline:
+            raise error

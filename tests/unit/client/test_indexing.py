@@ -1,0 +1,98 @@
+"""A long history gets indexed, also by short programs, and its stored blocks are erased with it."""
+
+import asyncio
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from mnemolog import AsyncMemory, Memory
+from mnemolog.cli.main import main
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.words.terms import TEXT_BITS, terms
+from tests.files import find_files
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.fixture
+def folder(tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(tmp_path / "memory") as memory:
+        memory.conversation("first", user="ann").add("user", "I keep a zebrafinch")
+        for user, chats in (("ann", 3), ("bob", 1)):
+            for chat in range(chats):
+                memory.conversation(chat, user=user).add_many([{"role": "user", "text": f"Day {n}"} for n in range(70)])
+    return tmp_path / "memory"
+
+
+def count_vectors(folder):
+    with closing(sqlite3.connect(folder / "mnemolog.db")) as database:
+        return database.execute("SELECT count(*) FROM view_attachments WHERE name = 'vector'").fetchone()[0]
+
+
+def test_a_program_that_ends_after_one_search_makes_progress(folder):
+    with Memory(folder) as memory:
+        assert memory.search_messages("day", user="ann").missing == 211
+    assert count_vectors(folder) > 0
+
+
+def test_both_clients_wait_for_the_index(folder):
+    async def wait():
+        async with AsyncMemory(folder) as memory:
+            return await memory.wait_indexed(user="bob")
+
+    progress = []
+    with Memory(folder) as memory:
+        memory.add("Likes birds", user="ann")
+        assert memory.wait_indexed(user="ann", on_progress=lambda *state: progress.append(state)) == 212
+        assert memory.wait_indexed(user="nobody") == 0
+    assert (progress[-1], count_vectors(folder)) == ((212, 212), 211)
+    assert (asyncio.run(wait()), count_vectors(folder)) == (70, 281)
+
+
+def test_the_wait_ends_with_the_reason_if_the_model_stays_away(folder, monkeypatch):
+    def refuse(*_):
+        message = "the model is away"
+        raise Unavailable(message)
+
+    with Memory(folder) as memory:
+        memory.wait_indexed(user="bob")
+        monkeypatch.setattr(HashingEmbedder, "embed", refuse)
+        with pytest.raises(Unavailable, match="the model is away"):
+            memory.wait_indexed(user="ann", patience=0.3)
+
+
+def test_the_import_names_the_command_that_indexes(folder, tmp_path, capsys):
+    notes = tmp_path / "notes.md"
+    notes.write_text("".join(f"- Owns stamp number {n}\n" for n in range(70)))
+    assert main(["import", str(notes), "--user", "bob", "--data", str(folder)]) == 0
+    assert main(capsys.readouterr().out.split("run: mnemolog ")[1].split()) == 0
+    assert (capsys.readouterr().out.split()[-1], count_vectors(folder)) == ("140", 70)
+    assert main(["index", "--data", str(folder), "--json"]) == 0
+    assert (capsys.readouterr().out, count_vectors(folder)) == ('{"indexed": 351}\n', 281)
+
+
+@pytest.mark.parametrize("erased", ["message", "conversation", "memory", "person"])
+def test_guarantee_7_no_block_keeps_an_erased_word(folder, erased):
+    word = "kookaburra" if erased == "memory" else "zebrafinch"
+    term = (terms([word], whole=True) >> TEXT_BITS).tobytes()
+    with Memory(folder) as memory:
+        entry = memory.add("Saw a kookaburra", user="ann")
+        for number in range(65):
+            memory.add(f"Note {number}", user="ann")
+        memory.context("birds", user="ann")
+    assert find_files(folder, term)
+    with Memory(folder) as memory:
+        chat = memory.conversation("first", user="ann")
+        if erased == "message":
+            chat.delete_message(chat.messages()[0].id)
+        elif erased == "conversation":
+            chat.delete()
+        elif erased == "memory":
+            memory.delete(entry.id)
+        else:
+            memory.forget(user="ann")
+        memory.context("birds", user="ann")
+    assert not find_files(folder, term, word.encode())
