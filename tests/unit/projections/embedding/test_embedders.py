@@ -297,7 +297,7 @@ def test_a_few_short_texts_are_one_cores_work(onnx: OnnxEmbedder, monkeypatch: p
 
     monkeypatch.setattr(onnx, "_by_one", Watched("one", onnx._by_one))
     monkeypatch.setattr(onnx, "_by_all", Watched("all", onnx._by_all))
-    texts = [f"{sentence} {n}" for n in range(10) for sentence in SENTENCES][:40]
+    texts = [f"text {n + 100} about tea" for n in range(40)]  # Texts of other lengths would not share a lot.
     onnx.embed(texts[:LOT])
     assert runs == [("one", LOT)]
     onnx.embed(texts[:1])
