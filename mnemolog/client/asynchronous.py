@@ -389,21 +389,15 @@ class AsyncMemory:
         *,
         user: Name | None = None,
         agent: Name = "assistant",
-        patience: float = 60.0,
         on_progress: OnIndexed | None = None,
     ) -> int:
         """Wait until all memories and messages of a person can be searched by meaning; return how many they are.
 
-        Raises Unavailable after `patience` seconds without progress.
+        Raises Unavailable if there is no progress for the `patience` of this client.
         """
-        wait = IndexWait(user, agent, patience, on_progress)
+        wait = IndexWait(user, agent, self._patience, on_progress)
         while True:
-            try:
-                state = await self.send(wait.request)
-            except Unavailable as error:
-                wait.tolerate(error)
-            else:
-                wait.record(state)
+            wait.record(await self.send(wait.request))
             if wait.is_done:
                 return wait.total
             await asyncio.sleep(PAUSE_SECONDS)

@@ -41,8 +41,3 @@ class IndexWait:
         self.total, self._missing = state["total"], state["missing"]
         if self._on_progress is not None:
             self._on_progress(self.total - state["missing"], self.total)
-
-    def tolerate(self, error: Unavailable) -> None:
-        """Raise the error once the patience is used up. Until then, the model may still be loading."""
-        if time.monotonic() >= self._deadline:
-            raise error

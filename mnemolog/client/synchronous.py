@@ -383,21 +383,15 @@ class Memory:
         *,
         user: Name | None = None,
         agent: Name = "assistant",
-        patience: float = 60.0,
         on_progress: OnIndexed | None = None,
     ) -> int:
         """Wait until all memories and messages of a person can be searched by meaning; return how many they are.
 
-        Raises Unavailable after `patience` seconds without progress.
+        Raises Unavailable if there is no progress for the `patience` of this client.
         """
-        wait = IndexWait(user, agent, patience, on_progress)
+        wait = IndexWait(user, agent, self._patience, on_progress)
         while True:
-            try:
-                state = self.send(wait.request)
-            except Unavailable as error:
-                wait.tolerate(error)
-            else:
-                wait.record(state)
+            wait.record(self.send(wait.request))
             if wait.is_done:
                 return wait.total
             time.sleep(PAUSE_SECONDS)

@@ -8,7 +8,7 @@ import pytest
 
 from mnemolog import AsyncMemory, Memory
 from mnemolog.cli.main import main
-from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.words.terms import TEXT_BITS, terms
 from tests.files import find_files
@@ -55,13 +55,13 @@ def test_both_clients_wait_for_the_index(folder):
 def test_the_wait_ends_with_the_reason_if_the_model_stays_away(folder, monkeypatch):
     def refuse(*_):
         message = "the model is away"
-        raise Unavailable(message)
+        raise Unready(message)
 
     with Memory(folder) as memory:
         memory.wait_indexed(user="bob")
         monkeypatch.setattr(HashingEmbedder, "embed", refuse)
-        with pytest.raises(Unavailable, match="the model is away"):
-            memory.wait_indexed(user="ann", patience=0.3)
+        with Memory(folder, patience=0.3) as impatient, pytest.raises(Unavailable, match="the model is away"):
+            impatient.wait_indexed(user="ann")
 
 
 def test_the_import_names_the_command_that_indexes(folder, tmp_path, capsys):
