@@ -52,7 +52,7 @@ def test_both_clients_wait_for_the_index(folder):
     assert (asyncio.run(wait()), count_vectors(folder)) == (70, 281)
 
 
-def test_the_wait_ends_with_the_reason_if_the_model_stays_away(folder, monkeypatch):
+def test_the_wait_ends_if_the_model_stays_away(folder, monkeypatch, caplog):
     def refuse(*_):
         message = "the model is away"
         raise Unready(message)
@@ -60,8 +60,9 @@ def test_the_wait_ends_with_the_reason_if_the_model_stays_away(folder, monkeypat
     with Memory(folder) as memory:
         memory.wait_indexed(user="bob")
         monkeypatch.setattr(HashingEmbedder, "embed", refuse)
-        with Memory(folder, patience=0.3) as impatient, pytest.raises(Unavailable, match="the model is away"):
+        with Memory(folder, patience=0.3) as impatient, pytest.raises(Unavailable):
             impatient.wait_indexed(user="ann")
+    assert "the model is away" in caplog.text
 
 
 def test_the_import_names_the_command_that_indexes(folder, tmp_path, capsys):
