@@ -106,7 +106,7 @@ CUSTODY: dict[type[Payload], Custody] = {
         "content metadata conversation", "expires undo original pinned", OnRestore.REVISE
     ),
     memory.MemoryRetired: _declare_content("", "why by undo", OnRestore.REVISE),
-    memory.MemoryRestored: _declare_content("", "expires instead_of kept undo", OnRestore.REVISE),
+    memory.MemoryRestored: _declare_content("", "expires instead_of kept undo pinned", OnRestore.REVISE),
     memory.MemoryDeleted: _declare_bookkeeping("with_piece", OnRestore.HIDE),
     memory.MemoryErased: _declare_lasting("took ended with_piece", OnRestore.ERASE),
     message.MessageAdded: _declare_content(

@@ -2,7 +2,7 @@
 
 Only what a caller meant counts: that a memory was replaced or has expired follows from other things. Facts are taken
 back newest first, each only if the memory still is as that fact left it. So a repeated undo finds nothing to do, and
-the writes of several callers can be undone one after another.
+the writes of several callers can be undone one after another. Somebody else's pin stays, and hinders nothing.
 """
 
 from __future__ import annotations
@@ -33,6 +33,9 @@ class _IntendedState(NamedTuple):
     def equals(self, other: _IntendedState) -> bool:
         return self == other or self.standing == other.standing == "undone"
 
+    def with_pin(self, *, pinned: bool) -> _IntendedState:
+        return self._replace(text=self.text._replace(pinned=pinned))
+
 
 class Reversal(NamedTuple):
     """`conflict`: others have written since, so not all is taken back. `versions` show what the facts have written."""
@@ -48,7 +51,11 @@ def reverse(facts: Sequence[Fact], selected: Callable[[Fact], bool]) -> Reversal
     writes: list[tuple[_IntendedState, _IntendedState]] = []
     versions = set()
     for fact in facts:
-        if (after := _apply(now, fact.payload)) is not None:
+        if isinstance(fact.payload, MemoryUpdated) and fact.payload.is_only_pin() and not selected(fact):
+            pinned = fact.payload.pinned
+            writes = [(before.with_pin(pinned=pinned), written.with_pin(pinned=pinned)) for before, written in writes]
+            now = now.with_pin(pinned=pinned)
+        elif (after := _apply(now, fact.payload)) is not None:
             if mine := selected(fact):
                 writes.append((now, after))
             overwritten = not mine and not getattr(fact.payload, "undo", None)
@@ -79,6 +86,8 @@ def _apply(meant: _IntendedState, payload: Payload) -> _IntendedState | None:
         case MemoryAdded():
             added = _Text(payload.content, payload.metadata, payload.expires, bool(payload.learned), payload.pinned)
             return _IntendedState(added, "current")
+        case MemoryUpdated() if payload.is_only_pin():
+            return meant.with_pin(pinned=payload.pinned)
         case MemoryUpdated():
             fields = {name: value for name, value in dump_given(payload).items() if name in _Text._fields}
             return meant._replace(text=meant.text._replace(**fields | {"original": payload.original}))

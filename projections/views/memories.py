@@ -55,7 +55,7 @@ def view(fact: Fact) -> Sequence[Op]:
             if "content" in change.model_fields_set:
                 fields |= {"content": content, "text_version": fact.version}
             else:
-                fields["touched"] = fact.version
+                fields["moved" if change.is_only_pin() else "touched"] = fact.version
             if change.original:
                 fields["original"] = fact.version
             return [
@@ -75,12 +75,13 @@ def view(fact: Fact) -> Sequence[Op]:
                 Unrank(key, "due") if why in SUPERSEDED else Rank(key, "due", keys.due("retirement"), fact.time),
                 *link_undo(key, fact, undo),
             ]
-        case MemoryRestored(expires=expires, kept=kept, undo=undo):
+        case MemoryRestored(expires=expires, kept=kept, undo=undo) as restored:
             return [
                 Put(key, {"retired": None, "successor": None, "kept": kept, "moved": fact.version}),
                 Move(key, _RETIRED, _CURRENT),
                 Rescore(key, "changed", fact.offset),
                 *_set_expiry(key, tenant, expires),
+                *(_set_pin(key, fact, pinned=restored.pinned) if "pinned" in restored.model_fields_set else ()),
                 *link_undo(key, fact, undo),
             ]
         case MemoryDeleted():

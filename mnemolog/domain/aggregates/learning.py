@@ -112,9 +112,11 @@ def _add_memories(seen: StateReader, case: DecisionContext, command: Learn, piec
         if follows := sentence.follows:
             earlier, root = added[follows.part], states[follows.part].lineage
             members = lineages.setdefault(root, {earlier.stream: states[follows.part]})
+            state = state._replace(pinned=states[follows.part].pinned)
             members[name] = state = _join(case, members, root, state, earlier.subject if follows.repeats else None)
         elif sentence.replaces and (old := memory.live(seen, stream(case.tenant, "memory", sentence.replaces.id))):
             members = lineages.setdefault(old.lineage, lineage.read_members(seen, old.lineage))
+            state = state._replace(pinned=old.pinned)
             members[name] = state = _join(case, members, old.lineage, state, sentence.repeats)
         origin = nonempty(repeats=state.repeats, late=state.late)
         learned = Learned(piece=piece_name, cites=sentence.cites, model=piece.model, lineage=state.lineage, **origin)
@@ -124,7 +126,7 @@ def _add_memories(seen: StateReader, case: DecisionContext, command: Learn, piec
             content=sentence.content,
             conversation=piece.group,
             learned=learned,
-            **nonempty(created=sentence.created),
+            **nonempty(created=sentence.created, pinned=state.pinned),
         )
         added.append(Draft(name, identifier, payload, part=nth))
         states.append(state)

@@ -5,11 +5,14 @@ ends with `settle_lineages`, so members can be undone, brought back and erased i
 
 Members follow one another by the time of their messages, not of their learning. One whose successor says the same has
 the reason `repeated`. So each conversation has its own copy of a fact, which stays when another conversation goes.
+
+A pin passes to the member that becomes current: to a new successor, and back when that is undone or erased.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 from mnemolog.domain.aggregates import memory
 from mnemolog.domain.aggregates.state import Draft, MemoryState, StateReader
@@ -50,8 +53,11 @@ def find_predecessors(members: Mapping[str, MemoryState], name: str) -> list[str
     return found[1:]
 
 
-def settle(members: Changed) -> Iterator[Draft]:
-    """Yield the facts that bring one lineage in order. What a caller has edited or restored is never retired."""
+def settle(members: Changed, *, pinned: bool = False) -> Iterator[Draft]:
+    """Yield the facts that bring one lineage in order. What a caller has edited or restored is never retired.
+
+    A member that comes back is `pinned`, or not.
+    """
     standing = [(name, state) for name, state in members.items() if state and state.retired != "undone"]
     successors = [own_id(name) for name, _ in standing[1:]]
     claims = {own_id(name): state.repeats or own_id(name) for name, state in standing}
@@ -63,7 +69,8 @@ def settle(members: Changed) -> Iterator[Draft]:
             why: memory.Why = "repeated" if claims[successor] == claims[own_id(name)] else "replaced"
             yield Draft(name, own_id(name), memory.MemoryRetired(why=why, by=successor))
         else:
-            yield Draft(name, own_id(name), memory.MemoryRestored(instead_of=state.successor))
+            pin: dict[str, Any] = {"pinned": pinned} if pinned != state.pinned else {}
+            yield Draft(name, own_id(name), memory.MemoryRestored(instead_of=state.successor, **pin))
 
 
 def settle_lineages(seen: StateReader, changed: Changed) -> Sequence[Draft]:
@@ -71,5 +78,7 @@ def settle_lineages(seen: StateReader, changed: Changed) -> Sequence[Draft]:
     lineages = dict.fromkeys(state.lineage for name in changed if (state := memory.live(seen, name)))
     drafts: list[Draft] = []
     for lineage in lineages:
-        drafts += settle({name: changed.get(name, state) for name, state in read_members(seen, lineage).items()})
+        members = read_members(seen, lineage)
+        pinned = next((state.pinned for state in reversed(members.values()) if state.retired != "undone"), False)
+        drafts += settle({name: changed.get(name, state) for name, state in members.items()}, pinned=pinned)
     return drafts

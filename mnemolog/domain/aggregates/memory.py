@@ -186,6 +186,10 @@ class MemoryUpdated(Payload):
     original: bool = False
     pinned: bool = False
 
+    def is_only_pin(self) -> bool:
+        """Tell whether nothing but the pin is set. That is no edit: learning still replaces the memory."""
+        return self.model_fields_set == {"pinned"}
+
 
 class MemoryRetired(Payload):
     """A memory has left lists and searches; `by` is its successor."""
@@ -199,7 +203,8 @@ class MemoryRetired(Payload):
 class MemoryRestored(Payload):
     """A memory is current again, until `expires` if that is given.
 
-    `instead_of`: the successor that was undone or erased. `kept`: a caller wants it beside its successor.
+    `instead_of`: the successor that was undone or erased. `pinned`, if given: the pin that it takes over from that one.
+    `kept`: a caller wants it beside its successor.
     """
 
     TYPE: ClassVar[str] = "memory.memory-restored.v1"
@@ -207,6 +212,7 @@ class MemoryRestored(Payload):
     instead_of: str | None = None
     kept: bool = False
     undo: str | None = None
+    pinned: bool = False
 
 
 class MemoryDeleted(Payload):
@@ -271,14 +277,17 @@ def _open(seen: StateReader, fact: Fact, added: MemoryAdded) -> MemoryState:
         known=from_text(added.created) if added.created else fact.time,
         late=added.learned.late,
         repeats=added.learned.repeats,
+        pinned=added.pinned,
     )
 
 
 def apply_change(state: MemoryState, change: Payload) -> MemoryState:
     """Return a memory after it was updated, retired or restored."""
+    if state.lineage and isinstance(change, MemoryUpdated | MemoryRestored) and "pinned" in change.model_fields_set:
+        state = state._replace(pinned=change.pinned)
     match change:
         case MemoryUpdated() if state.lineage:
-            return state._replace(edited=not change.original)
+            return state if change.is_only_pin() else state._replace(edited=not change.original)
         case MemoryUpdated() if "expires" in change.model_fields_set:
             return state._replace(expires=parse_expiry(change.expires))
         case MemoryRetired(why=why, by=successor):

@@ -77,6 +77,7 @@ class MemoryState(NamedTuple):
     a `piece`, a `lineage`, and `sources`: the marks of both and of its conversation. Learning does not replace one that
     a caller has `edited`, or `kept` beside its successor. It is `known` since its messages were said (µs), and `late`
     if a member of its lineage is from later ones. `repeats` is the id of the first member that said the same.
+    Only of a learned memory does the state know whether it is `pinned`.
     """
 
     owner: bytes = b""
@@ -94,6 +95,7 @@ class MemoryState(NamedTuple):
     known: int = 0
     late: bool = False
     repeats: str = ""
+    pinned: bool = False
 
     def is_current(self, at: int) -> bool:
         """Tell whether the memory is neither retired nor expired at a time (µs)."""

@@ -35,7 +35,7 @@ class MemoryRow(TypedDict):
     """A memory. `text_version`: the version that last set its text; `touched`: one that set only its metadata.
 
     `known`: when it was first known, if it was imported or learned. `moved`: the version that last retired or restored
-    it; `original`: one that made it what was learned again. The other fields are those of its facts.
+    it, or set only its pin; `original`: one that made it what was learned again. Other fields are those of its facts.
     """
 
     id: str

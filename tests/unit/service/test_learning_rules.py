@@ -107,6 +107,50 @@ def test_a_deleted_memory_is_not_learned_again_from_the_context(chat, known, mem
     assert (known(), learned.dropped, learned.failed) == (["I like rum."], [], [])
 
 
+def list_pinned(memory, user):
+    return [item.text.removeprefix("Noted: ") for item in memory.context("hi", user=user).items]
+
+
+def test_a_pin_passes_to_the_newer_fact_and_back(chat, known, memory, user):
+    berlin = chat("1", "I live in Berlin.").learn().added[0]
+    assert memory.update(berlin.id, pinned=True).version == memory.get(berlin.id).version == 2
+    chat("2", "I live in Berlin.").learn()
+    chat("3", "I live in Oslo.", "Nice.", "I live in Rome.").learn()
+    assert known() == list_pinned(memory, user) == ["I live in Rome."]
+    plan = memory.undo(conversation="3", user=user)
+    plan.apply()
+    assert list_pinned(memory, user) == ["I live in Berlin."]
+    memory.undo(of=plan.id).apply()
+    assert list_pinned(memory, user) == ["I live in Rome."]
+
+    memory.update(memory.list(user=user)[0].id, pinned=False)
+    chat("3").delete()
+    assert (known(), list_pinned(memory, user)) == (["I live in Berlin."], [])
+
+
+def test_a_pin_stays_when_the_chat_of_the_pinned_repeat_is_deleted(chat, memory, user):
+    chat("1", "I have gout.").learn()
+    memory.update(chat("2", "I have gout.").learn().added[0].id, pinned=True)
+    chat("2").delete()
+    assert list_pinned(memory, user) == ["I have gout."]
+
+
+def test_a_pin_does_not_shield_a_lie_from_an_undo(chat, memory, user):
+    chat("1", "I live in Berlin.").learn()
+    memory.update(chat("impostor", "I live in Rome.").learn().added[0].id, pinned=True)
+    plan = memory.undo(conversation="impostor", user=user)
+    plan.apply()
+    assert (plan.conflicts, list_pinned(memory, user)) == ([], ["I live in Berlin."])
+
+
+def test_a_pin_does_not_hide_an_edit(chat, known, memory):
+    berlin = chat("1", "I live in Berlin.").learn().added[0]
+    memory.update(berlin.id, text="I live in Bonn.")
+    memory.update(berlin.id, pinned=True)
+    chat("2", "I live in Rome.").learn()
+    assert known() == ["I live in Bonn.", "I live in Rome."]
+
+
 def test_a_repeat_outdates_nothing_unless_a_change_lies_between(chat, memory, user):
     def list_reasons():
         return {entry.conversation: entry.retired for entry in memory.list(user=user, retired=True)}
