@@ -32,6 +32,10 @@ class Language:
     """Words for the conversation itself: "What did we discuss?" names no subject."""
     past: str
     """Further words that name no subject, and show that a question looks back."""
+    since: str
+    """Words that make a time last until now."""
+    between: str
+    """Words that make two times the ends of one period."""
 
     counts: str
     """The numbers from one on. Here and in the next three lists, `/` separates the forms of one entry."""
@@ -81,6 +85,8 @@ ENGLISH = Language(
         topics subject subjects question questions summarize summarise summary recap go_over went_over bring_up
         brought_up come_up came_up share shared""",
     past="did was were had happen happened remember recall remind work worked working earlier back",
+    since="since",
+    between="between from to until till through",
     counts="one/a/an two/a_couple_of three/a_few four five six seven eight nine ten eleven twelve thirteen fourteen",
     units="day/days week/weeks month/months year/years weekend/weekends",
     weekdays="monday tuesday wednesday thursday friday saturday sunday",
@@ -132,6 +138,8 @@ GERMAN = Language(
         vereinbart geschrieben unterhalten sprachen sagte gespräch unterhaltung thema themen fasse fass
         zusammenfassung ging""",
     past="war waren hatte hatten gemacht passiert los erinnere erinnerst gearbeitet",
+    since="seit",
+    between="zwischen bis",
     counts="einem/einer/ein zwei drei/ein_paar vier fünf sechs sieben acht neun zehn elf zwölf dreizehn vierzehn",
     units="tag/tage/tagen woche/wochen monat/monate/monaten jahr/jahre/jahren wochenende",
     weekdays="montag dienstag mittwoch donnerstag freitag samstag/sonnabend sonntag",
@@ -175,6 +183,8 @@ SPANISH = Language(
     talking="""hablamos hablado hablé hablando dije dijiste dijimos dicho conté mencioné pregunté discutimos comentamos
         decidimos acordamos charlamos tratamos conversación tema temas resume resumen""",
     past="fue era hice hicimos pasó estuvimos estábamos recuerdas recuérdame",
+    since="desde",
+    between="entre hasta al",
     counts="un/una/uno dos/un_par_de tres/unos cuatro cinco seis siete ocho nueve diez once doce trece catorce",
     units="día/días semana/semanas mes/meses año/años fin_de_semana",
     weekdays="lunes martes miércoles jueves viernes sábado domingo",
@@ -218,6 +228,8 @@ FRENCH = Language(
     talking="""parlé discuté dit raconté mentionné demandé décidé convenu abordé évoqué écrit parlions conversation
         discussion sujet sujets résume résumé""",
     past="était étais avait fait passé souviens rappelle travaillé",
+    since="depuis",
+    between="entre jusqu au",
     counts="un/une deux trois/quelques quatre cinq six sept huit neuf dix onze douze treize quatorze",
     units="jour/jours semaine/semaines mois an/ans/année/années week-end/weekend",
     weekdays="lundi mardi mercredi jeudi vendredi samedi dimanche",
@@ -260,6 +272,8 @@ CHINESE = Language(
     references="呢 它 他 她 这个 那个 再 换",
     talking="聊 聊天 说 說 谈 談 讨论 討論 讲 提到 问 决定 商量 告诉 对话 话题 问题 总结 回顾",
     past="过 過 做 干 发生 记得",
+    since="以来 以來 自从 自從 从 從",
+    between="到 至 之间 之間",
     counts="一 二/两/兩 三/几 四 五 六 七 八 九 十 十一 十二 十三 十四",
     units="天 周/週/星期/礼拜 月 年 周末/週末",
     weekdays=" ".join(
@@ -288,3 +302,22 @@ CHINESE = Language(
 )
 
 LANGUAGES = (ENGLISH, GERMAN, SPANISH, FRENCH, CHINESE)
+
+# Of some further languages, only the commonest small talk is known: Italian, Portuguese, Dutch, Polish, Turkish,
+# Russian, Japanese and Korean, a line for each.
+OTHER_GREETINGS = """buongiorno buonasera buonanotte arrivederci come_stai
+    olá oi bom_dia boa_tarde boa_noite tchau tudo_bem
+    hoi goedemorgen goedemiddag goedenavond doei tot_ziens
+    cześć dzień_dobry dobranoc do_widzenia
+    merhaba selam günaydın görüşürüz
+    привет здравствуйте доброе_утро добрый_день добрый_вечер пока до_свидания как_дела
+    こんにちは こんばんは おはよう おはようございます おやすみ おやすみなさい さようなら
+    안녕 안녕하세요"""  # noqa: RUF001 -- Turkish has a dotless i
+OTHER_ACKNOWLEDGEMENTS = """grazie grazie_mille va_bene perfetto per_favore
+    obrigado obrigada muito_obrigado muito_obrigada valeu sim não
+    bedankt dank_je dank_je_wel dankjewel dank_u graag
+    dziękuję dzięki tak dobrze
+    teşekkürler teşekkür_ederim tamam evet
+    спасибо большое_спасибо спасибо_большое да нет хорошо понятно пожалуйста
+    ありがとう ありがとうございます どうも はい いいえ わかりました お願いします
+    감사합니다 고마워 고마워요 네 알겠습니다"""

@@ -51,13 +51,18 @@ def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
     rest = split_words(mentions.rest)
     language = min(languages, key=lambda one: len(find_subject(rest, one)))
     vocabulary = load_vocabulary(language)
-    other_subject = set(find_subject(rest, language))
+    runs = [run for part in vocabulary.since.split(rest) for run in vocabulary.between.split(part)]
+    other_subject = {word for run in runs for word in find_subject(run, language)}
     is_about_talk = vocabulary.talking.occur_in(words)
     if is_about_talk:  # "What did Ann say yesterday?"
         other_subject -= {word for name in table.speakers for word in split_words(name)}
     looks_back = mentions.is_past or not rest or vocabulary.past.occur_in(rest)
     if looks_back and not other_subject:
         periods = [*last_time, *(_choose_year(choice, table.time, from_datetime(now)) for choice in mentions.choices)]
+        if len(periods) > 1 and vocabulary.between.occur_in(rest):
+            periods = [Period(min(period.start for period in periods), max(period.end for period in periods))]
+        elif vocabulary.since.occur_in(rest):
+            periods = [Period(period.start, max(period.end, from_datetime(now) + 1)) for period in periods]
         # Of a day on which nothing was said, the person may have told later.
         if is_about_talk or mark_periods(table.time, periods).any():
             return Topic(subject, periods, selects=True)

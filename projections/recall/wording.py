@@ -8,7 +8,14 @@ from enum import Enum, auto
 from functools import cache
 from typing import NamedTuple
 
-from mnemolog.projections.recall.languages import CHINESE, ENGLISH, LANGUAGES, Language
+from mnemolog.projections.recall.languages import (
+    CHINESE,
+    ENGLISH,
+    LANGUAGES,
+    OTHER_ACKNOWLEDGEMENTS,
+    OTHER_GREETINGS,
+    Language,
+)
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.words.terms import HAN, normalize_text
 
@@ -78,9 +85,9 @@ class Vocabulary:
 
     def __init__(self, language: Language) -> None:
         both = (language, ENGLISH)
-        greetings = [one.greetings for one in both]
+        greetings = [*(one.greetings for one in both), OTHER_GREETINGS]
         thanks = [one.thanks for one in both]
-        small_talk = [*greetings, *thanks, *(one.acknowledgements for one in both)]
+        small_talk = [*greetings, *thanks, *(one.acknowledgements for one in both), OTHER_ACKNOWLEDGEMENTS]
         self.greetings = Phrases(*greetings)
         self.addresses = Phrases(*greetings, *thanks)
         self.small_talk = Phrases(*small_talk)
@@ -88,7 +95,9 @@ class Vocabulary:
         self.openers = Phrases(language.openers, language.acknowledgements, language.thanks)
         self.references = Phrases(language.references)
         self.talking = Phrases(language.talking)
-        self.past = Phrases(language.past, language.talking)
+        self.past = Phrases(language.past, language.talking, language.since)
+        self.since = Phrases(language.since)
+        self.between = Phrases(language.between)
         plain = (language.fillers, language.function_words, language.talking, language.past)
         self.plain = Phrases(*plain, language.thanks, "hi hello hey ok okay please")
 

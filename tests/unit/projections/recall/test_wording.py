@@ -16,9 +16,10 @@ ZONE = ZoneInfo("America/Los_Angeles")
 NOW = datetime(2026, 3, 11, 19, 30, tzinfo=ZONE)  # a Wednesday; the clocks changed on the 8th
 
 TURNS = {
-    Intent.GREETING: "hi|Heyyy there!|Good morning, Ada|how are you doing today?|Wie geht's?|hola|Bonne nuit|你好呀",
+    Intent.GREETING: "hi|Heyyy there!|Good morning, Ada|how are you doing today?|Wie geht's?|hola|Bonne nuit|你好呀|"
+    "Olá, tudo bem?|Привет!|こんにちは|Günaydın",  # noqa: RUF001
     Intent.ACKNOWLEDGEMENT: "ok thanks|yes please|👍|Thanks, that's really helpful!|hahaha|hmm okay|Vielen Dank|vale|"
-    "d'accord, merci|好的,谢谢|thanks Ada|...",
+    "d'accord, merci|好的,谢谢|thanks Ada|...|grazie mille|obrigado|ok, спасибо|ありがとうございます|감사합니다",
     Intent.FOLLOW_UP: "and for her?|Make it vegan|What about Tuesday?|Und für sie?|那她呢|ok, who am I?",
     Intent.REQUEST: "Who am I?|tea|What is 17 times 23?|Is Nice worth a visit?|Was soll ich backen?|我对什么过敏|"
     "Thanks! Which wine goes with the fish that I cooked?|Привет, где я живу?",
@@ -67,6 +68,9 @@ def read(query):
         ("2025-05-12", 1, "What did we discuss on May 12th?|What did I say on Monday, 12 May?"),
         ("2025-05-12", 1, "5月12日我们聊了什么|我们2025-05-12聊了什么|五月十二号我说了什么"),
         ("2025-05-12", 1, "Was habe ich am 12.5.2025 gesagt?|¿Qué dije el 12 de mayo?|Qu'ai-je dit le 12 mai 2025 ?"),
+        ("2026-03-03", 3, "What did we discuss between March 3 and March 5?|Recap our chats from 3 March to 5 March"),
+        ("2026-03-03", 3, "Was habe ich vom 3. März bis 5. März gesagt?|从3月3日到3月5日我们聊了什么"),
+        ("2026-03-09", 2, "What did I say between Monday and yesterday?|¿Qué dije desde el lunes hasta ayer?"),
     ],
 )
 def test_a_time_without_another_subject_selects_its_days_in_the_zone(first, days, queries):
@@ -74,6 +78,17 @@ def test_a_time_without_another_subject_selects_its_days_in_the_zone(first, days
     period = tuple(from_datetime(datetime(day.year, day.month, day.day, tzinfo=ZONE)) for day in edges)
     for query in queries.split("|"):
         assert read(query)[1:] == ([period], True), query
+
+
+@pytest.mark.parametrize(
+    "query", ["What did I say since Monday?", "Was habe ich seit Montag gesagt?", "Qu'ai-je dit depuis lundi ?"]
+)
+def test_since_lasts_until_now(query):
+    assert read(query)[1:] == ([(from_datetime(datetime(2026, 3, 9, tzinfo=ZONE)), from_datetime(NOW) + 1)], True)
+
+
+def test_two_days_that_are_only_listed_leave_out_those_between():
+    assert len(read("What did we discuss on March 3 and March 5?").periods) == 2
 
 
 @pytest.mark.parametrize("query", ["What did I say about my bike yesterday?", "What should I do today?"])
