@@ -1,7 +1,7 @@
 """Find what has changed since a message was said, so that a context can give the correction with it.
 
 1. A person's message is outdated if a memory that cites it was replaced, reworded or retired. A repeat changes nothing.
-2. An answer is outdated if it repeats such a memory's old words and lacks the new ones.
+2. An answer is outdated if it repeats such a memory's old words and lacks the new ones, or repeats an expired one.
 3. A correction is always a current memory, so it is never erased or undone text.
 """
 
@@ -117,18 +117,24 @@ class _CorrectionFinder:
         ]
 
     async def _find_rewordings(self, answers: Sequence[MessageRow]) -> list[_Change]:
-        """Return the earlier texts of memories, as far as these answers were given them."""
+        """Return the earlier texts of memories, and the expired ones, as far as these answers were given them."""
         given = {(item["id"], item["version"]) for row in answers for item in row.get("given", ())}
         rows = await self._ports.provenance.read_memories(self._tenant, {identifier for identifier, _ in given})
         users, now = {row["invoker"] for row in answers}, self._ports.clock()
         # An answer may name any id, and another person's memory must not get into this person's context.
-        current = {row["id"]: row for row in rows if row["invoker"] in users and is_current(row, now)}
+        rows = [row for row in rows if row["invoker"] in users]
+        current = {row["id"]: row for row in rows if is_current(row, now)}
+        expired = [
+            _Change(row["content"], None)
+            for row in rows
+            if row["id"] not in current and row.get("retired") in {None, "expired"}
+        ]
         earlier = sorted(item for item in given if item[0] in current and item[1] <= current[item[0]]["text_version"])
         if not earlier:
-            return []
+            return expired
         facts = await self._ports.audits.read_memories(self._tenant, {identifier for identifier, _ in earlier})
         texts = {identifier: list_texts(history) for identifier, history in facts.items()}
-        return [
+        return expired + [
             _Change(texts[identifier][version], current[identifier])
             for identifier, version in earlier
             if version in texts.get(identifier, ())

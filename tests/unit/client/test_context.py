@@ -118,6 +118,17 @@ def test_a_correction_is_given_with_the_outdated_answer(memory, user):
     assert memory.conversation("new", user=user).add("assistant", "Lisbon.", given=context) in memory.answers(entry.id)
 
 
+def test_an_answer_that_repeats_an_expired_memory_is_marked(memory, user):
+    entry = memory.add("Ann stays at the Ritz.", user=user, expires=date(2020, 1, 1))
+    talk = memory.conversation("old", user=user)
+    talk.add("user", "Which hotel?")
+    talk.add("assistant", "You stay at the Ritz.", given=[entry])
+    talk.add("assistant", "A hotel has beds.", given=[entry])
+    context = memory.context("Ritz hotel", user=user, threshold=0)
+    assert "assistant (outdated): You stay at the Ritz." in context.text
+    assert "assistant: A hotel has beds." in context.text
+
+
 def test_a_chinese_note_is_found_by_a_single_character(memory, user):
     memory.add_many([{"text": text} for text in ("我的手机是华为", "家里养了一只猫", "我的老家在四川")], user=user)
     assert memory.search("我的猫是什么颜色", user=user, mode="words")[0].text == "家里养了一只猫"
