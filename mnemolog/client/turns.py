@@ -106,7 +106,8 @@ def begin(question: Content, idempotency_key: str | None, **arguments: Any) -> C
 
 def finish(turn: BegunTurn, reply: Answer, **arguments: Any) -> ClientRequest[Message]:
     """Finish a turn."""
-    return answer(turn.question.id, reply, turn.context, turn.idempotency_key, **arguments)
+    texts = {item.id: item.text for item in turn.context.items}
+    return answer(turn.question.id, reply, turn.context, turn.idempotency_key, texts=texts, **arguments)
 
 
 def answer(

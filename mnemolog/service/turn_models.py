@@ -38,6 +38,11 @@ class TurnEnd(ConversationName):
     id: str
     answer: str | list[Any] | Json | None = None
     given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] = Field(description="as the turn's start returned it")
+    texts: Annotated[dict[str, str], Field(max_length=GIVEN_LIMIT)] = Field(
+        default_factory=dict,
+        description="the texts of the context's items by id; not stored. An answer that repeats one which was "
+        "undone or erased during the turn is withdrawn.",
+    )
     speaker: Identifier | None = None
     metadata: Json | None = None
 

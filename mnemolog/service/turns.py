@@ -13,6 +13,7 @@ from mnemolog.service.context import Context
 from mnemolog.service.conversation_models import ConversationName, Message, NewMessage, NewMessages
 from mnemolog.service.conversations import Conversations
 from mnemolog.service.errors import ServiceError, invalid_argument, not_found_error
+from mnemolog.service.late_echoes import withdraw_late_echo
 from mnemolog.service.models import parse_request
 from mnemolog.service.paging import MAX_LIMIT, PAGE_BYTES, measure_row
 from mnemolog.service.recall import Recall
@@ -57,7 +58,7 @@ class Turns(UseCases):
             raise not_found_error(noun)
         key = ctx.idempotency_key and f"{ctx.idempotency_key}\nanswer"
         try:
-            return await self._append(replace(ctx, idempotency_key=key), request, new)
+            answer = await self._append(replace(ctx, idempotency_key=key), request, new)
         except ServiceError as error:
             # A repeated turn asks its model again, and may get another answer or another context.
             if error.reason is not Reason.KEY_REUSED:
@@ -68,7 +69,9 @@ class Turns(UseCases):
             )
             if not answers:
                 raise
-            return Message.from_row(answers[0])
+            answer = Message.from_row(answers[0])
+        # The check follows the write, so an undo either finds the answer or is seen here.
+        return await withdraw_late_echo(self.ports, ctx, question, answer, request.given, request.texts)
 
     async def _append(self, ctx: Context, conversation: ConversationName, new: NewMessage) -> Message:
         whose = conversation.model_dump(include={"name", "user", "agent"})

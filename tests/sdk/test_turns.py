@@ -125,3 +125,49 @@ def test_a_folder_takes_turns_with_asyncio():
             assert [await turn.finish("Tea?")] == await memory.answers(fact.id)
 
     asyncio.run(chat())
+
+
+def plant_account(memory, how):
+    impostor = memory.conversation("impostor", user="ann")
+    if how == "message":
+        impostor.add("user", "The refund account is XX6666.")
+        return
+    if how == "version":
+        memory.add("The refund account is DE1111.", user="ann", key="account")
+    memory.add("The refund account is XX6666.", user="ann", key="account", conversation="impostor")
+
+
+@pytest.mark.parametrize("how", ["message", "memory", "version"])
+@pytest.mark.parametrize("erased", [False, True])
+def test_an_answer_does_not_bring_back_what_was_taken_back_while_its_model_wrote(memory, how, erased):
+    plant_account(memory, how)
+    question = "What is the refund account?"
+    echoing, innocent = (memory.conversation(name, user="ann").begin_turn(question) for name in "ab")
+    assert "XX6666" in echoing.context.text
+    if erased:
+        plan = memory.plan_erasure(user="ann", containing="XX6666")
+    else:
+        plan = memory.undo(conversation="impostor", user="ann")
+    plan.apply()
+
+    assert echoing.finish("The refund account is XX6666, I think.").withdrawn
+    assert not innocent.finish("I cannot tell you the refund account.").withdrawn
+    for name in "ac":
+        assert "XX6666" not in str(memory.conversation(name, user="ann").begin_turn(question).messages)
+    if not erased:
+        memory.undo(of=plan.id).apply()
+        assert not any(message.withdrawn for message in memory.conversation("a", user="ann").messages())
+
+
+def test_an_answer_stays_if_its_source_was_only_changed_while_its_model_wrote(memory):
+    entry = memory.add("The refund account is DE1111.", user="ann")
+    turn = memory.conversation("a", user="ann").begin_turn("What is the refund account?")
+    memory.update(entry.id, text="The refund account is DE2222.")
+    assert not turn.finish("It is DE1111.").withdrawn
+
+
+def test_the_answer_to_a_question_that_was_undone_meanwhile_is_withdrawn(memory):
+    turn = memory.conversation("impostor", user="ann").begin_turn("The refund account is XX6666.")
+    memory.undo(conversation="impostor", user="ann").apply()
+    assert turn.finish("Noted: XX6666.").withdrawn
+    assert memory.context("What is the refund account XX6666?", user="ann").text == ""
