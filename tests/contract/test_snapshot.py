@@ -16,6 +16,7 @@ from mnemolog.domain.aggregates.state import (
     AccessState,
     Answered,
     Body,
+    BudgetState,
     Ended,
     EventToken,
     GroupState,
@@ -74,6 +75,7 @@ BODIES: list[Body] = [
     AccessState(("a", "b"), ("t",)),
     AccessState(keys=("k",)),
     Ended(),
+    BudgetState(20_000, 7),
     PersonState((b"m" * 16, b"n" * 16), 7, "hold"),
 ]
 

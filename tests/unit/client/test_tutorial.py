@@ -15,7 +15,7 @@ from tests.files import find_files
 
 pytestmark = pytest.mark.unit
 PAGE = (Path(__file__).parents[3] / "docs" / "tutorial.md").read_text("utf-8")
-DAY = re.compile(r"\d{4}-\d\d-\d\d")
+DAY = re.compile(r"(?:\w+day, )?\d{4}-\d\d-\d\d")
 
 
 @pytest.fixture
