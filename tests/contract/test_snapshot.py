@@ -77,6 +77,7 @@ BODIES: list[Body] = [
     Ended(),
     BudgetState(20_000, 7),
     PersonState((b"m" * 16, b"n" * 16), 7, "hold"),
+    BudgetState(20_000, 1_500),
 ]
 
 

@@ -120,6 +120,7 @@ def test_the_extras_are_those_that_the_documents_name(metadata: email.message.Me
         "langgraph",
         "mcp",
         "models",
+        "msk",
         "openai-agents",
         "anthropic",
         "google-adk",

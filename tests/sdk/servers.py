@@ -10,6 +10,7 @@ import io
 import itertools
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
@@ -23,6 +24,7 @@ from mnemolog.runtime.process.server_process import ServerProcess
 from tests.brokers import Kafka
 from tests.effort import scale_examples
 from tests.sdk.front import front
+from tests.waiting import until
 
 _PARTITIONS = 4
 
@@ -146,6 +148,7 @@ class Distributed:
                 gateways.append(ServerProcess(folder / f"gateway-{number}" / "data", *where, *options))
                 stack.callback(gateways[-1].stop)
             address = stack.enter_context(front([one.wait_ready().url for one in gateways]))
+            until(lambda: _count_sequenced_partitions(folder) == _PARTITIONS)  # A gateway is ready before them.
             patch.undo()
             yield Server(address, *where)
 
@@ -154,6 +157,11 @@ def _worker(data: Path, *where: str) -> subprocess.Popen[bytes]:
     with data.with_suffix(".log").open("ab") as log:
         command = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "all", "--data", str(data), *where]
         return subprocess.Popen(command, stdout=log, stderr=log)
+
+
+def _count_sequenced_partitions(folder: Path) -> int:
+    logs = "".join(log.read_text() for log in folder.glob("worker-*.log"))
+    return len(set(re.findall(r"partition (\d+): replayed", logs)))
 
 
 def _ended(process: subprocess.Popen[bytes]) -> None:

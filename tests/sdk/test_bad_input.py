@@ -150,10 +150,12 @@ def test_every_example_of_the_document_is_accepted(learning_server: Server, lang
                 named = ids | {"id": ids.get("messages" if "messages" in path else "memories", "")}
                 if path.endswith("/retire"):  # it and `restore` expect the first versions of a memory
                     ids["memories"] = named["id"] = http.post("/memories", {"user": "ann", "text": "x"}).json()["id"]
+                named |= {"id": ids["question"]} if path.endswith("/answer") else {}
                 answer = http.send(method.upper(), path.format(**named), content["application/json"]["example"])
                 assert answer.is_success, (method, path, answer.text)
                 made = answer.json()
                 ids |= {"space": made["memorySpaceId"]} if path.endswith("/new/") else {}
+                ids |= {"question": made["question"]["id"]} if path.endswith("/turns") else {}
                 ids |= {"session": made["id"]} if path.endswith("/sessions/") else {}
                 ids |= {path[-8:]: made["id"]} if path in {"/memories", "/v1/memories", "/v1/messages"} else {}
 

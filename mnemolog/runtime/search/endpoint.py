@@ -69,11 +69,13 @@ _HARMLESS = _Window("", "mnemolog")
 
 
 class _Refusal(NamedTuple):
-    """How often a window alone was refused by a working endpoint, and the last status and reason."""
+    """The statuses and reasons with which a working endpoint has refused a window alone."""
 
-    times: int
-    status: int
-    reason: str
+    replies: tuple[tuple[int, str], ...]
+
+    def find_usual(self) -> tuple[int, str]:
+        """Return the most frequent reply. Others may come from a short outage."""
+        return max(reversed(self.replies), key=self.replies.count)
 
 
 class _Outcomes:
@@ -176,8 +178,9 @@ class EndpointEmbedder:
             yield from self._probe(call)
             if len(batch) == 1:
                 earlier = call.outcomes.get(batch[0])
-                times = earlier.times + 1 if isinstance(earlier, _Refusal) else 1
-                call.outcomes.put(batch[0], _Refusal(times, reply.status, self._explain(reply, [batch[0].text])))
+                replies = earlier.replies if isinstance(earlier, _Refusal) else ()
+                reason = self._explain(reply, [batch[0].text])
+                call.outcomes.put(batch[0], _Refusal((*replies, (reply.status, reason))))
             groups += [batch[len(batch) // 2 :], batch[: len(batch) // 2]]
 
     def _apply_outcome(self, window: _Window, call: _Call) -> _Paused[None]:
@@ -187,15 +190,15 @@ class EndpointEmbedder:
             if outcome is not None:
                 call.vectors[window] = outcome
         elif (
-            outcome.times >= _REFUSALS_TO_HALVE
-            and outcome.status in _MAYBE_TOO_LONG
+            len(outcome.replies) >= _REFUSALS_TO_HALVE
+            and outcome.find_usual()[0] in _MAYBE_TOO_LONG
             and len(window.text) > _SHORTEST_WINDOW_CHARACTERS
         ):
             halves = window.split(2)
             yield from self._embed_windows(halves, call)
             call.vectors[window] = _average_vectors(halves, call)
-        elif outcome.times >= _REFUSALS_TO_BLAME:
-            message = f"the embeddings endpoint refuses this text: {outcome.reason}"
+        elif len(outcome.replies) >= _REFUSALS_TO_BLAME:
+            message = f"the embeddings endpoint refuses this text: {outcome.find_usual()[1]}"
             if not call.is_query:
                 raise ValueError(message)
             _log.warning("a query is searched by its words only, because %s", message)

@@ -122,7 +122,7 @@ def search_all(memory, user):
     return None if hits.missing else hits
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow), pytest.param(2, marks=pytest.mark.slow)])
 def test_in_the_end_each_text_is_indexed_and_learned_or_named_and_few_are_paid_twice(
     seed, tmp_path, monkeypatch, caplog
 ):

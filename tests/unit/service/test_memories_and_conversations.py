@@ -115,7 +115,7 @@ def test_a_whole_number_is_the_name_of_its_digits(call):
         ("memories.search", {"user": "ann", "query": "a", "top_k": 1}, "did you mean `limit`"),
         ("memories.add_many", {"memories": [{"text": "a", "metdata": {}}]}, "did you mean `metadata`"),
         ("memories.add_many", {"memories": [{"text": "a"}]}, "memories.0.user: say whose"),
-        ("conversations.append", {**CHAT, "messages": [{"role": "user", "content": "a"}]}, "did you mean `text`"),
+        ("conversations.append", {**CHAT, "messages": [{"role": "user", "txt": "a"}]}, "did you mean `text`"),
         ("memories.add", dict.fromkeys(map(str, range(1_000))), "only these fields: user"),
         ("memories.page", {"": 1}, "no such field"),
         ("memories.update", {"id": "a"}, "give text"),

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from mnemolog.audit.transfer.copying import NotEmpty, import_facts
-from mnemolog.audit.transfer.export import ExportManifest, export, open_export, read
+from mnemolog.audit.transfer.export import ExportManifest, export, open_export
 from mnemolog.audit.verification.partition import Check, PartitionReport, verify_partition
 from mnemolog.audit.verification.rederivation import candidates
 from mnemolog.domain.ports.storage import Log
@@ -123,7 +123,9 @@ def test_an_interrupted_import_goes_on(tmp_path: Path, monkeypatch: pytest.Monke
         told = await Told(5, 2).more(80)
         manifest = await exported(told.log, 2, tmp_path / "a")
         log = MemoryLog(lambda: NOON, partitions=2)
-        for commits in (2, 1, len(list(read(tmp_path / "a"))) // 9):
+        await import_facts(counter := Dying(MemoryLog(lambda: NOON, partitions=2), 1_000), 2, tmp_path / "a")
+        all_commits = 1_000 - counter._left
+        for commits in (2, 1, all_commits - 4):  # The third attempt dies at the last commit.
             with pytest.raises(Fenced):
                 await import_facts(Dying(log, commits), 2, tmp_path / "a")
         with pytest.raises(Corrupt, match="not the log that these facts came from"):

@@ -235,7 +235,8 @@ def test_a_model_that_an_earlier_version_prepared_gets_token_vectors(copy):
     (copy / TOKEN_GRAPH).unlink()
     own(copy / GRAPH)
     own(copy / f"{GRAPH}.data")
-    (_, query), (_, text) = encode(load(DEFAULT_MODEL, copy.parent), ["my dog", "Zbigniew walks a puppy in the rain"])
+    encodings = encode(load(DEFAULT_MODEL, copy.parent), ["my dog", "Zbigniew walks a puppy in the rain"])
+    query, text = (encoding.tokens for encoding in encodings)
     assert query.words == ["my", "dog"]
     assert text.words[:2] == ["Zbigniew", "Zbigniew"]
     assert text.words[(text.vectors @ query.vectors[1]).argmax()] == "puppy"

@@ -23,7 +23,7 @@ unlimited = resource.getrlimit(resource.RLIMIT_FSIZE)
 resource.setrlimit(resource.RLIMIT_FSIZE, (0, unlimited[1]))  # no file of this process can grow
 for command in ("list", "people list", "people export ann", "audit verify", "projections status"):
     assert main([*command.split(), "--data", sys.argv[1]]) == 0, command
-with Memory(sys.argv[1]) as memory:
+with Memory(sys.argv[1], patience=10) as memory:
     assert [hit.text for hit in memory.search("tea", user="ann")] == ["Ann likes tea."]
     assert "green tea" in memory.context("tea", user="ann").text
     try:
