@@ -57,12 +57,15 @@ class MessageRanking:
         # One scan serves the weighted query, which ranks, and the plain one, which tells what is relevant.
         cosines = plain = None
         if self._query and encoding:
-            cosines, plain = table.cosines(self._query.vector, encoding.vector)
+            needs_plain = question.for_prompt and self._query.vector is not encoding.vector
+            scanned = table.cosines(self._query.vector, *([encoding.vector] if needs_plain else []))
+            cosines, plain = scanned[0], scanned[-1]
+        lone = find_lone(table)
         own = score_text(words, cosines, table.embedded, ~self._recent, WEIGHTS.message_meaning * self._readable)
-        self._text = standardise(own + self._trust * score_neighbours(table, own))
-        priors = self._trust * (score_speaker(table, question.text) + score_form(table, question))
+        self._text = standardise(own + self._trust * score_neighbours(table, own, lone))
+        priors = self._trust * (score_speaker(table, question.text) + score_form(table, question, lone))
         scores = self._text + priors + score_periods(table.time, topic.periods)
-        scores += self._trust * score_conversation(table, scores)
+        scores += self._trust * score_conversation(table, scores, lone)
 
         self._wanted = table.select(question)
         self._evidence: Evidence | None = None
@@ -179,10 +182,10 @@ def score_text(words: Scores, cosines: Scores | None, embedded: Mask, counted: M
     return scores
 
 
-def score_neighbours(table: MessageTable, scores: Scores) -> Scores:
+def score_neighbours(table: MessageTable, scores: Scores, lone: Mask) -> Scores:
     """Stage 2. A message that stands alone must not lose for it, so it counts in the place of missing neighbours."""
     around = np.where(table.neighbours == NONE, WEIGHTS.alone * scores, scores[table.neighbours])
-    around = np.where(find_lone(table), np.maximum(around, WEIGHTS.alone * scores), around)
+    around = np.where(lone, np.maximum(around, WEIGHTS.alone * scores), around)
     gains = around * np.array(WEIGHTS.neighbours)[:, None]
     answers = np.append(table.asks, False)[table.neighbours[PREVIOUS]]
     gains[PREVIOUS] = np.where(answers, WEIGHTS.after_question * around[PREVIOUS], gains[PREVIOUS])
@@ -210,21 +213,21 @@ def score_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Scores
     return scores
 
 
-def score_form(table: MessageTable, question: MessageQuestion) -> Scores:
+def score_form(table: MessageTable, question: MessageQuestion, lone: Mask) -> Scores:
     """Count less what says little, what is long enough to match anything, and the assistant, who repeats the person."""
     lengths = np.clip(table.length, 1, WEIGHTS.longest)
     scores: Scores = -WEIGHTS.length * np.abs(np.log(lengths / WEIGHTS.best_length))
     # "I avoid dairy" is short and has few tokens to match, but it says all.
-    scores[find_lone(table) & ~table.asks & (lengths < WEIGHTS.best_length)] = WEIGHTS.lone_statement
+    scores[lone & ~table.asks & (lengths < WEIGHTS.best_length)] = WEIGHTS.lone_statement
     return scores + WEIGHTS.assistant * table.by_assistant if question.prefer_user else scores
 
 
-def score_conversation(table: MessageTable, scores: Scores) -> Scores:
+def score_conversation(table: MessageTable, scores: Scores, lone: Mask) -> Scores:
     """Favour all messages of a conversation that has a good match. A lone message has at least the usual gain."""
     best = np.full(len(table.conversations), -np.inf)
     np.maximum.at(best, table.conversation, scores)
     gains = WEIGHTS.conversation * np.take(best, table.conversation)
-    return np.where(find_lone(table), np.maximum(gains, gains.mean()), gains)
+    return np.where(lone, np.maximum(gains, gains.mean()), gains)
 
 
 def find_lone(table: MessageTable) -> Mask:

@@ -25,8 +25,8 @@ NONE = -1
 PREVIOUS, NEXT = 0, 2
 _ROW_BYTES = 200
 _LARGEST_CODE = 127
-_SCANNED_ROWS = 256
-"""Vectors that are widened to floats at once, so that they stay in the processor's cache."""
+_SCANNED_NUMBERS = 1 << 16
+"""Numbers of vectors that are widened to floats at once, so that they stay in the processor's cache."""
 _COLUMNS = ("number", "time", "length", "hash", "folded_hash", "by_assistant", "asks")
 
 
@@ -171,8 +171,9 @@ class MessageTable:
         """Return for each vector of length 1 its cosine with each message; 0 for those that are not embedded."""
         queries = np.array(vectors, np.float32)[:, None]
         cosines, known = np.zeros((len(vectors), len(self))), min(len(self._codes), len(self))
-        for start in range(0, known, _SCANNED_ROWS):
-            rows = slice(start, min(start + _SCANNED_ROWS, known))
+        step = max(_SCANNED_NUMBERS // queries.shape[-1], 1)
+        for start in range(0, known, step):
+            rows = slice(start, min(start + step, known))
             # A matrix product would take all cores.
             cosines[:, rows] = np.vecdot(self._codes[rows].astype(np.float32), queries)
         cosines[:, :known] *= self._scales[:known]
@@ -208,5 +209,7 @@ def _assign_numbers(numbers: dict[str, int], names: Sequence[str]) -> NDArray[np
 
 def _find_sharing(column: NDArray[np.int64], start: int) -> Places:
     """Return the positions from `start` on, after the earlier ones that share a value with one of them."""
+    if not start:
+        return np.arange(len(column))
     earlier = np.flatnonzero(np.isin(column[:start], column[start:], kind="sort"))
     return np.append(earlier, np.arange(start, len(column)))
