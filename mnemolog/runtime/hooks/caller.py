@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -20,6 +21,8 @@ _LINGER_SECONDS = 300
 _OK, _REFUSED = 200, 300
 _BUSY = frozenset({429, 502, 503})
 _PAUSE_SECONDS = 0.2
+_PLAIN_TENANT = re.compile(r"[\w.-]{0,100}")
+"""Any other name is left to the client, which checks it."""
 
 
 class Refused(MnemologError):
@@ -77,7 +80,7 @@ class Caller:
 
     def _ask_holder(self, operation: str, arguments: dict[str, Any], key: str | None) -> Reply | None:
         """Return the reply of the folder's holder, or None if there is none."""
-        if self._guest is None or self._transport is not None:
+        if self._guest is None or self._transport is not None or not _PLAIN_TENANT.fullmatch(self._tenant or ""):
             return None
         with suppress(HolderGone):
             if self._tenant is None:
