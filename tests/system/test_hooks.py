@@ -210,13 +210,12 @@ def test_on_a_full_disk_the_person_is_told_once(sandbox, holder):
     before = {"running": send("a", RULE), "ended": f"(export MNEMOLOG_LINGER=0; {send('a', RULE)})"}
     script = f"""
         set -e
-        mount -t tmpfs -o size=400m none $HOME
+        mount -t tmpfs -o size=200m none $HOME
         export TMPDIR=$HOME
         {before.get(holder, "true")} >/dev/null
-        mount -o remount,size=$(($(df -k --output=used $HOME | tail -1) + 4))k $HOME
         cat /dev/zero >$HOME/filler 2>/dev/null || true
         {"; ".join(send("b", f"Prompt {n}: {'word ' * 4_000}") for n in range(3))}
-        mount -o remount,size=400m $HOME
+        rm $HOME/filler
         {send("c", RULE)}
         {send("d", QUESTION)}
         rm -rf $HOME/.local
