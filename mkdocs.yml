@@ -60,6 +60,7 @@ nav:
       - Identity providers: identity.md
       - Security: security.md
   - Reference:
+      - Python: python.md
       - Configuration: configuration.md
       - Command line: cli.md
       - Routes: routes.md
@@ -69,6 +70,7 @@ nav:
       - Records of processing: processing.md
       - The format of proofs: audit-format.md
       - Speed: speed.md
+      - Benchmarks: benchmarks.md
   - How it works:
       - Design: flow.md
       - Guarantees: guarantees.md

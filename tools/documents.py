@@ -1,7 +1,7 @@
 """Generate documents from code. `make docs` writes them, and a test checks that they are up to date.
 
-These are the tables of topics and rights, the pages about the command line and the settings, and the contract for
-other languages.
+These are the tables of topics and rights, the pages about the Python API, the command line and the settings, and the
+contract for other languages.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from mnemolog.cli.main import parser
 from mnemolog.domain.aggregates.access import Right
 from mnemolog.domain.values.topics import TOPICS
 from mnemolog.runtime.settings.reference import reference
-from tools import contract, processing
+from tools import contract, processing, python_reference
 
 
 def documents(root: Path) -> Mapping[Path, str]:
@@ -30,6 +30,7 @@ def documents(root: Path) -> Mapping[Path, str]:
         security: _replace_section(security.read_text("utf-8"), "rights", rights_table()),
         root / "docs" / "cli.md": command_line(),
         root / "docs" / "configuration.md": reference(),
+        root / "docs" / "python.md": python_reference.render_page(),
         root / "docs" / "processing.md": processing.page(),
         **{root / "docs" / path: text for path, text in contract.files().items()},
     }

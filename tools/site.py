@@ -24,6 +24,7 @@ _MOVED = {
     "SECURITY.md": "security.md",
     "deploy/README.md": "deploying.md",
     "examples/README.md": "examples.md",
+    "bench/README.md": "benchmarks.md",
     "docs/adr/README.md": "adr/index.md",
 }
 _LINK = re.compile(r"\]\((?!https?:|mailto:|#)([^)#\s]+)(#[^)]*)?\)")

@@ -62,3 +62,7 @@ def test_kafkajs_publishes_with_its_defaults(site):
     command = ["node", "--input-type=module", "--eval", fill_in(KAFKAJS, site.inbox)]
     subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
     until(lambda: sorted(entry.user for entry in site.memory.list()) == ["ann", "bob"])
+
+
+def test_the_readme_has_the_publisher_that_is_tried_here():
+    assert read_programs("../README.md", "py") == [PUBLISHER]
