@@ -13,7 +13,7 @@ from tests.system.signing_site import SigningSite
 from tests.waiting import until
 
 pytestmark = pytest.mark.system
-PUBLISHER, OVER_HTTP, SIGNED, CONFLUENT = read_programs("publishing.md")
+PUBLISHER, OVER_HTTP, SIGNED, CONFLUENT = read_programs("publishing.md")[:4]
 (KAFKAJS,) = read_programs("publishing.md", "js")
 (CONSUMER,) = read_programs("consuming.md")
 KAFKA = "localhost:9092"
