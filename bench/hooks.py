@@ -56,7 +56,7 @@ def _measure_children(run: Callable[[int], object]) -> float:
     return statistics.median(times[1:])
 
 
-def _read_process_clock(process: int) -> float:
+def _read_process_clock(process: int | None) -> float:
     fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) * 1_000 / os.sysconf("SC_CLK_TCK")
 

@@ -193,7 +193,7 @@ class _Writer:
             }
         return self._projects[chat.user].get(chat.name)
 
-    def _find_unhooked(self, chat: Chat, project: str, agent: str) -> list[int]:
+    def _find_unhooked(self, chat: Chat, project: str, agent: str) -> Sequence[int]:
         """Return the places of the messages that neither hooks have stored, nor an import before them."""
         hooked, imported = (
             self._memory.conversation(chat.name, user=chat.user, agent=owner).messages() if self._memory else []

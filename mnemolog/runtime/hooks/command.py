@@ -24,6 +24,7 @@ from mnemolog.runtime.hooks.notes import Notes
 from mnemolog.runtime.hooks.places import locate_memory
 
 TIMEOUT_SECONDS = 10
+_REQUIRED_FIELDS = ("hook_event_name", "session_id")
 _USED_SHARE = 0.8
 """The rest of the agent's timeout is for starting and ending this process."""
 
@@ -110,9 +111,9 @@ class _Hook(threading.Thread):
 
 def _read_event() -> dict[str, Any]:
     with suppress(ValueError, RecursionError):
-        match json.loads(sys.stdin.buffer.read().decode(errors="replace")):
-            case {"hook_event_name": str(), "session_id": str()} as event:
-                return dict(event)
+        event = json.loads(sys.stdin.buffer.read().decode(errors="replace"))
+        if isinstance(event, dict) and all(isinstance(event.get(name), str) for name in _REQUIRED_FIELDS):
+            return event
     message = "standard input is no event of Claude Code or Codex: JSON with hook_event_name and session_id"
     raise MnemologError(message)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import tempfile
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -63,12 +64,10 @@ class Notes:
 
     def mark_warned(self, topic: str) -> bool:
         """Return whether the conversation has had no such warning yet. The mark is empty, so a full disk takes it."""
-        from tempfile import gettempdir
-
         name = f"mnemolog-{self._path.name}.{topic}"
-        for locate_folder in (lambda: self._path.parent, lambda: Path(gettempdir())):
+        for preferred in (self._path.parent, None):
             with suppress(OSError):
-                folder = locate_folder()
+                folder = preferred or Path(tempfile.gettempdir())
                 folder.mkdir(parents=True, exist_ok=True)
                 try:
                     (folder / name).touch(exist_ok=False)
