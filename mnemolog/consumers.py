@@ -107,7 +107,8 @@ def decode_record(
 
 
 def _decode_fact(key: str, body: dict[str, Any], headers: Mapping[str, str]) -> Change | Erasure:
-    kind, stream = headers["ce_type"], headers["stream"]
+    kind = headers["ce_type"]
+    stream = headers["stream"]
     common: dict[str, Any] = {
         "key": key,
         "type": kind,

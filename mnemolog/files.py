@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Self
 
 WINDOWS = sys.platform == "win32"
-_POLL = 0.02
+_POLL_SECONDS = 0.02
 _open_locks: set[FileLock] = set()
 
 
@@ -40,7 +40,7 @@ class FileLock:
         locked = False
         try:
             while not (locked := lock_descriptor(self._descriptor, blocking=False)) and time.monotonic() < deadline:
-                time.sleep(_POLL)
+                time.sleep(_POLL_SECONDS)
         finally:
             if not locked:
                 self._close()
@@ -96,7 +96,8 @@ class FileLock:
             return os.open(self.path, os.O_RDONLY)
 
     def _close(self) -> None:
-        descriptor, self._descriptor = self._descriptor, None
+        descriptor = self._descriptor
+        self._descriptor = None
         _open_locks.discard(self)
         if descriptor is not None:
             os.close(descriptor)

@@ -18,10 +18,10 @@ from mnemolog import http_client
 from mnemolog.producers.errors import Away, Invalid, NotAllowed, PublishError, TooLarge
 
 _SECONDS = 40.0
-_SOON = 30.0
+_RENEW_MARGIN_SECONDS = 30.0
 _AGAIN = {408, 425, 429}
-_UNAUTHENTICATED, _FORBIDDEN, _TOO_LARGE, _SERVER = 401, 403, 413, 500
-_FINE = 300
+_UNAUTHENTICATED, _FORBIDDEN, _TOO_LARGE, _SERVER_ERROR = 401, 403, 413, 500
+_FIRST_FAILING_STATUS = 300
 _QUOTED = 500
 _NEAR = {"localhost", "local", "internal", "svc"}
 _log = logging.getLogger(__name__)
@@ -75,7 +75,8 @@ class HttpServer:
         self._credentials = credentials
         self._lock = threading.Lock()
         self._client = http_client.create_client(url, timeout=_SECONDS)
-        self._bearer, self._until = "", 0.0
+        self._bearer = ""
+        self._until = 0.0
 
     def connect(self) -> None:
         """Connect now, to check that the server is there. Raises Away."""
@@ -118,7 +119,10 @@ class HttpServer:
                 "Authorization": f"Basic {base64.b64encode(pair).decode()}",
             }
             found = self._read(*self._send("/oauth/token", b"grant_type=client_credentials", headers))
-            self._bearer, self._until = found["access_token"], time.monotonic() + found["expires_in"] - _SOON
+            self._bearer, self._until = (
+                found["access_token"],
+                time.monotonic() + found["expires_in"] - _RENEW_MARGIN_SECONDS,
+            )
         return {"Authorization": f"Bearer {self._bearer}"}
 
     def _send(self, path: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
@@ -140,14 +144,14 @@ class HttpServer:
 
     def _read(self, status: int, answer: bytes) -> Any:
         """Return the JSON of a successful response. Raises RequestRefused or Away for others."""
-        if status < _FINE:
+        if status < _FIRST_FAILING_STATUS:
             try:
                 return json.loads(answer)
             except ValueError as error:
                 message = f"{self._url} does not answer as a mnemolog server does"
                 raise Away(message) from error
         message = f"{self._url} answers {status}: {_read_error(answer)}"
-        if status >= _SERVER or status in _AGAIN:
+        if status >= _SERVER_ERROR or status in _AGAIN:
             raise Away(message)
         if status in {_UNAUTHENTICATED, _FORBIDDEN}:
             raise RequestRefused(NotAllowed(message))

@@ -25,9 +25,9 @@ from mnemolog.producers.errors import Away, NotAllowed, TopicMissing
 from mnemolog.producers.kafka_reason import opening
 from mnemolog.producers.receipt import Expected, Receipt
 
-_PAGE = 5_000
-_POLL = 0.1
-_BEFORE = 60.0
+_PAGE_RECORDS = 5_000
+_POLL_SECONDS = 0.1
+_CLOCK_SKEW_SECONDS = 60.0
 """By how many seconds the clocks of a broker and a publisher may differ."""
 _SETTINGS: Mapping[str, Any] = {
     "group_id": None,
@@ -52,7 +52,8 @@ class KafkaOutcomes:
 
     def __init__(self, servers: str, prefix: str, options: Mapping[str, Any]) -> None:
         """Connect. Raises NotAllowed, Away."""
-        self._servers, self._topic = servers, prefix + OUTCOMES
+        self._servers = servers
+        self._topic = prefix + OUTCOMES
         own = shared_options(options, KafkaConsumer.DEFAULT_CONFIG)
         with opening(servers) as connections:
             settings = {"kafka_client": connections, **_SETTINGS, **own}
@@ -92,7 +93,7 @@ class KafkaOutcomes:
                 if self._late:
                     self._begin_late()
                 if waiting:
-                    self._read(min(_POLL, max(0.0, deadline - time.monotonic())))
+                    self._read(min(_POLL_SECONDS, max(0.0, deadline - time.monotonic())))
 
     def close(self) -> None:
         """Close the connection."""
@@ -117,7 +118,7 @@ class KafkaOutcomes:
 
     def _begin_late(self) -> None:
         """Start shortly before the time when this publisher was opened. Raises Away."""
-        since = round((self._opened - _BEFORE) * 1_000)
+        since = round((self._opened - _CLOCK_SKEW_SECONDS) * 1_000)
         try:
             ends = self._consumer.end_offsets(self._late)
             then = self._consumer.offsets_for_times(dict.fromkeys(self._late, since))
@@ -150,7 +151,7 @@ class KafkaOutcomes:
 
     def _poll_records(self, seconds: float) -> Mapping[TopicPartition, Sequence[Any]]:
         try:
-            return self._consumer.poll(timeout_ms=round(seconds * 1_000), max_records=_PAGE)  # type: ignore[no-any-return]
+            return self._consumer.poll(timeout_ms=round(seconds * 1_000), max_records=_PAGE_RECORDS)  # type: ignore[no-any-return]
         except OffsetOutOfRangeError:  # the records were deleted by retention, or the topic was created again
             self._seek_oldest(self._next)
         except LogTruncationError as error:  # a broker has lost its newest records

@@ -63,7 +63,8 @@ def opening(servers: str) -> Iterator[Connections]:
 
     Raises NotAllowed if the login is refused, otherwise Away with the reason.
     """
-    listening, connections = _Listening(), Connections()
+    listening = _Listening()
+    connections = Connections()
     _LOGGER.addHandler(listening)
     try:
         yield connections

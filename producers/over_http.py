@@ -3,8 +3,8 @@
 1. A thread sends the waiting commands: one alone, several as a batch. During a request, the next batch is collected. So
    a busy publisher sends few large requests, and an idle one waits only 5 ms.
 2. If no server is there at the start, an error is raised at once. Later, a request without an answer, or with a 5xx, is
-   repeated with the same ids until `_PATIENCE` has passed, which changes nothing twice (guarantee 3). Then all commands
-   that have waited as long are given up.
+   repeated with the same ids until `_PATIENCE_SECONDS` has passed, which changes nothing twice (guarantee 3). Then all
+   commands that have waited as long are given up.
 3. Each request asks for the outcomes (`Prefer: wait`). If one does not come in time, the caller who waits for it asks
    again.
 4. If a batch is refused, its commands are sent one by one, so that only the invalid ones are refused.
@@ -30,15 +30,15 @@ from mnemolog.producers.receipt import Placed, Receipt, await_all
 from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, slot_for
 
 _log = logging.getLogger(__name__)
-_LINGER = 0.005
+_LINGER_SECONDS = 0.005
 _BYTES = 1 << 20
 _MOST_BYTES = 64 << 20
-_PATIENCE = 120.0
-_FIRST_PAUSE = 0.1
-_LONGEST_PAUSE = 5.0
-_NOTICED = 1.0
+_PATIENCE_SECONDS = 120.0
+_FIRST_PAUSE_SECONDS = 0.1
+_MAX_PAUSE_SECONDS = 5.0
+_LOGGED_PAUSE_SECONDS = 1.0
 """A pause of at least so many seconds is logged, once for each request, because pauses double."""
-_WAIT = 10
+_WAIT_SECONDS = 10
 
 __all__ = ["Credentials", "OverHttp"]
 
@@ -50,7 +50,9 @@ class _Sent:
 
     def __init__(self, identifier: str, raw: bytes, *, user: bool) -> None:
         """`raw` is the event in JSON; `user` says whether it needs an API token."""
-        self.identifier, self.raw, self.user = identifier, raw, user
+        self.identifier = identifier
+        self.raw = raw
+        self.user = user
         self.queued = time.monotonic()
         self.found: Future[Placed] = Future()
         self.receipt = Receipt(identifier, self)
@@ -136,7 +138,8 @@ class OverHttp:
         with self._changed:
             while self._queue or self._busy:
                 self._changed.wait()
-            lost, self._lost = self._lost, []
+            lost = self._lost
+            self._lost = []
         return lost
 
     def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
@@ -147,7 +150,7 @@ class OverHttp:
             time.sleep(max(0.0, min(pause, deadline - time.monotonic())))
             if time.monotonic() >= deadline:
                 return
-            pause = min(2 * pause, _LONGEST_PAUSE) or _FIRST_PAUSE
+            pause = min(2 * pause, _MAX_PAUSE_SECONDS) or _FIRST_PAUSE_SECONDS
             for user in (True, False):
                 several = [sent for sent in map(_get_sent_command, late) if sent.user is user]
                 for start in range(0, len(several), cloud_event.BATCH_MOST):
@@ -167,7 +170,7 @@ class OverHttp:
         """Send batches. While the server is unavailable, the time limit starts when a command was queued."""
         away = False
         while several := self._take():
-            deadline = (several[0].queued if away else time.monotonic()) + _PATIENCE
+            deadline = (several[0].queued if away else time.monotonic()) + _PATIENCE_SECONDS
             for user in (True, False):
                 if chosen := [one for one in several if one.user is user]:
                     self._deliver(chosen, deadline)
@@ -182,8 +185,10 @@ class OverHttp:
 
     def _give_up(self) -> None:
         """Give up the commands that have been queued for too long."""
-        why = Away(f"this command was not sent: none before it was answered for {_PATIENCE:g} s; publish it again")
-        while self._queue and self._queue[0].queued + _PATIENCE <= time.monotonic():
+        why = Away(
+            f"this command was not sent: none before it was answered for {_PATIENCE_SECONDS:g} s; publish it again"
+        )
+        while self._queue and self._queue[0].queued + _PATIENCE_SECONDS <= time.monotonic():
             one = self._queue.popleft()
             self._bytes -= len(one.raw)
             one.failed(why)
@@ -197,7 +202,7 @@ class OverHttp:
                     return []
                 self._changed.wait()
             if len(self._queue) == 1 and not self._closing:
-                self._changed.wait(_LINGER)
+                self._changed.wait(_LINGER_SECONDS)
             several: list[_Sent] = []
             size = 0
             while self._queue and len(several) < cloud_event.BATCH_MOST and size < _BYTES:
@@ -237,7 +242,7 @@ class OverHttp:
         single = len(several) == 1
         body = several[0].raw if single else b"[" + b",".join(one.raw for one in several) + b"]"
         kind = cloud_event.STRUCTURED if single else cloud_event.BATCH
-        pause = _FIRST_PAUSE
+        pause = _FIRST_PAUSE_SECONDS
         while True:
             try:
                 found = self._server.post(body, kind, wait=_compute_wait_limit(deadline), user=several[0].user)
@@ -248,17 +253,17 @@ class OverHttp:
                         " taken all the same, and publishing them again under the same keys is safe"
                     )
                     raise Away(message) from error
-                if _NOTICED <= pause < 2 * _NOTICED:
+                if _LOGGED_PAUSE_SECONDS <= pause < 2 * _LOGGED_PAUSE_SECONDS:
                     _log.warning("waiting for the server: %s", error)
                 time.sleep(pause)
-                pause = min(2 * pause, _LONGEST_PAUSE)
+                pause = min(2 * pause, _MAX_PAUSE_SECONDS)
             else:
                 return [found] if single else found["items"]
 
 
 def _compute_wait_limit(deadline: float) -> int:
     """Return how many seconds a request may wait for outcomes."""
-    return max(1, min(_WAIT, round(deadline - time.monotonic())))
+    return max(1, min(_WAIT_SECONDS, round(deadline - time.monotonic())))
 
 
 def _get_sent_command(receipt: Receipt) -> _Sent:

@@ -4,7 +4,7 @@
 2. If the broker does not acknowledge a record, the client sends it again, numbered so that it is not duplicated. It
    gives up after `delivery_timeout_ms`. Then the command can safely be published again with the same key.
 3. If a client has given up or was refused, it is closed with its waiting commands. The next command opens a new one.
-4. At most `_MOST` commands and `_MOST_BYTES` are in transit. Faster callers wait for the oldest command.
+4. At most `_MOST_COMMANDS` commands and `_MOST_BYTES` are in transit. Faster callers wait for the oldest command.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, slot_fo
 _SECRET_BYTES = 32
 Signs = Callable[[Mapping[str, str], bytes], Mapping[str, str]]
 """(headers of a command, its value): returns the headers that sign it. Raises NotAllowed."""
-_MOST = 20_000
+_MOST_COMMANDS = 20_000
 _MOST_BYTES = 64 << 20
 _SETTINGS: Mapping[str, Any] = {
     "enable_idempotence": True,
@@ -81,7 +81,10 @@ class _Acknowledged:
 
     def __init__(self, command: str, slot: int, size: int, future: Any) -> None:
         """`future` is the client's."""
-        self._command, self._slot, self.size, self._future = command, slot, size, future
+        self._command = command
+        self._slot = slot
+        self.size = size
+        self._future = future
         self._placed: Placed | None = None
 
     def placed(self) -> Placed:
@@ -132,8 +135,11 @@ class OverKafka:
         if unknown := options.keys() - KafkaProducer.DEFAULT_CONFIG.keys() - KafkaConsumer.DEFAULT_CONFIG.keys():
             message = f"{', '.join(sorted(unknown))}: no option of kafka-python's clients"
             raise Invalid(message)
-        self._servers, self._options = servers, options
-        self._tenant, self._actor, self._signs = tenant, actor, signs
+        self._servers = servers
+        self._options = options
+        self._tenant = tenant
+        self._actor = actor
+        self._signs = signs
         self._topic = prefix + COMMANDS
         self._outcomes = KafkaOutcomes(servers, prefix, options)
         try:
@@ -184,7 +190,8 @@ class OverKafka:
                 self._client.flush()
             for _ in range(open_):
                 self._settle()
-            lost, self._lost = self._lost, []
+            lost = self._lost
+            self._lost = []
         return lost
 
     def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
@@ -227,7 +234,7 @@ class OverKafka:
         with self._lock:
             self._under_way.append((receipt, answer))
             self._bytes += answer.size
-            while len(self._under_way) > _MOST or self._bytes > _MOST_BYTES:
+            while len(self._under_way) > _MOST_COMMANDS or self._bytes > _MOST_BYTES:
                 self._settle()
 
     def _settle(self) -> None:

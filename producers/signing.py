@@ -115,7 +115,8 @@ class Signer:
             self._why = error
 
     def _take(self, text: str) -> None:
-        file, grant = self._file, read_grant(text)
+        file = self._file
+        grant = read_grant(text)
         ends = None if grant is None else instant(grant.ends)
         if grant is None or ends is None:
             message = f"the grant of the key {file.id} cannot be read; renew it with `mnemolog keys renew`"

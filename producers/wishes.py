@@ -21,8 +21,8 @@ from mnemolog.domain.values.rules import COMMAND_LIMIT
 from mnemolog.domain.values.schema import ID_LIMIT, Command, dump_given
 from mnemolog.producers.errors import Invalid, TooLarge
 
-_FETCH = 48 << 10
-_LONGEST_NAME = 64
+_FETCH_BYTES = 48 << 10
+_MAX_NAME_CHARACTERS = 64
 
 
 class Absent(Enum):
@@ -80,7 +80,7 @@ def parsed(document: object) -> PreparedCommand:
         message = "a command is a JSON object"
         raise Invalid(message)
     if unknown := document.keys() - {"type", "target", "parts", "key"}:
-        named = ", ".join(sorted(name for name in unknown if name.isidentifier() and len(name) <= _LONGEST_NAME))
+        named = ", ".join(sorted(name for name in unknown if name.isidentifier() and len(name) <= _MAX_NAME_CHARACTERS))
         message = f"a command has type, target, parts and key; {len(unknown)} other fields are there: {named or '…'}"
         raise Invalid(message)
     kind = COMMANDS.get(str(document.get("type")))
@@ -139,13 +139,15 @@ class Entropy:
     def __init__(self) -> None:
         """Start empty."""
         self._lock = threading.Lock()
-        self._bytes, self._at = b"", 0
+        self._bytes = b""
+        self._at = 0
 
     def take(self, count: int) -> bytes:
         """Return this number of new random bytes."""
         with self._lock:
             if self._at + count > len(self._bytes):
-                self._bytes, self._at = os.urandom(_FETCH), 0
+                self._bytes = os.urandom(_FETCH_BYTES)
+                self._at = 0
             self._at += count
             return self._bytes[self._at - count : self._at]
 

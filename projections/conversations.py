@@ -28,7 +28,8 @@ async def list_conversations(selected: OwnedRows, limit: int, after: PageEnd | N
         if talk is not None and (after is None or _make_page_end(talk) < after):
             insort(found, talk, key=_make_page_end)
 
-    store, sources = selected.store, selected.sources
+    store = selected.store
+    sources = selected.sources
     hidden_until = {
         owner: await selected.hidden_until(Source(partition, keys.by_owner("messages", selected.tenant, *owner)))
         for partition, _, _, owner in sources

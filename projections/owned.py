@@ -27,7 +27,7 @@ _OWNERS = 32
 """If more owners in a partition use a key or a name, it is so common that a wider index finds it sooner."""
 _UNWANTED = 8
 """Erased owners that a store is asked to leave out; each costs a lookup for every entry."""
-_STEP = 500
+_STEP_ROWS = 500
 _ATTEMPTS = 3
 _T = TypeVar("_T")
 
@@ -129,12 +129,14 @@ class OwnedRows:
 
     async def hidden_until(self, source: Source) -> int:
         """Return the time of the newest hidden row in an owner's index, or 0. All older ones are hidden, too."""
-        after, size = None, 1
+        after = None
+        size = 1
         while page := await self.store.page(source.partition, source.name, limit=size, after=after, newest_first=True):
             for time, _, row in page:
                 if not is_visible(row, self.hidden):
                     return time
-            after, size = page[-1][:2], min(4 * size, _STEP)
+            after = page[-1][:2]
+            size = min(4 * size, _STEP_ROWS)
         return 0
 
     async def _read_visible(
@@ -144,7 +146,8 @@ class OwnedRows:
         if source.owner in self.hidden:
             begun = (await self.hidden_until(source), "")
             after = max(begun, after or begun)
-        found, size = list[IndexEntry](), min(limit or _STEP, _STEP)
+        found = list[IndexEntry]()
+        size = min(limit or _STEP_ROWS, _STEP_ROWS)
         partition, name, matches, _ = source
         unwanted: dict[str, int] = {}
         while limit is None or len(found) < limit:
@@ -158,7 +161,8 @@ class OwnedRows:
             own = keys.by_owner(self.what, self.tenant, last["agent"], last["invoker"])
             if not is_visible(last, self.hidden) and own not in unwanted and len(unwanted) < _UNWANTED:
                 unwanted[own] = await self.hidden_until(Source(partition, own))
-            after, size = page[-1][:2], min(4 * size, _STEP)
+            after = page[-1][:2]
+            size = min(4 * size, _STEP_ROWS)
         return found
 
     async def _count(self, source: Source) -> int:
@@ -187,7 +191,8 @@ class OwnedRows:
 
 async def select_owned(store: Store, partitions: int, what: str, tenant: str, wanted: Filter) -> OwnedRows:
     """Select a tenant's "memories", "retired" ones, "messages" or "conversations"."""
-    agent, invoker = wanted.agent, wanted.invoker
+    agent = wanted.agent
+    invoker = wanted.invoker
     where: Sequence[int] = range(partitions)
     if agent is not None and invoker is not None:
         where = [partition_of(slot_of(tenant, agent, invoker), partitions)]
@@ -224,7 +229,8 @@ def _make_source(partition: int, what: str, tenant: str, agent: str | None, invo
 
 async def _find_named(store: Store, partition: int, what: str, tenant: str, wanted: Filter) -> Sequence[Source]:
     """Return a partition's sources for a conversation's name or a memory's key."""
-    agent, invoker = wanted.agent, wanted.invoker
+    agent = wanted.agent
+    invoker = wanted.invoker
     field, value = ("group", wanted.group) if wanted.group is not None else ("key", wanted.key or "")
     if agent is not None and invoker is not None:
         return [Source(partition, keys.by_name(what, tenant, field, value, agent, invoker), owner=(agent, invoker))]

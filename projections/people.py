@@ -30,7 +30,7 @@ from mnemolog.projections.owned import Source, find_agents, gather, merge_pages
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.views import keys
 
-_PAGE = 500
+_PAGE_ROWS = 500
 _COUNTED = ("memories", "retired", "messages", "spaces", "sessions")
 _INSIDE = {"ordinal", "source", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
 _INSIDE |= {"moved", "original", "kept", "piece", "seen_by", "partly", "unread", "learn", "learner", "undo"}
@@ -108,7 +108,8 @@ class StorePeople:
 
     async def copy(self, tenant: str, user: str) -> Json:
         """Return all stored data of a person: memories, messages, spaces, sessions and credentials."""
-        wanted, person = Filter(invoker=user, retired=None), await self.person(tenant, user)
+        wanted = Filter(invoker=user, retired=None)
+        person = await self.person(tenant, user)
         memories = await self._queries.memories(tenant, wanted, 0, None)
         messages = await self._queries.messages(tenant, wanted, 0, None)
         spaces = await self._read_rows(keys.by_invoker("spaces", tenant, user))
@@ -182,8 +183,9 @@ class StorePeople:
     async def _list_participations(self, tenant: str, user: str) -> Sequence[Participation]:
         """Return the sessions in which a person is a participant or has spoken, oldest first."""
         said: dict[str, list[int]] = defaultdict(list)
-        spoken, after = self._list_sources(keys.by_invoker("events", tenant, user)), None
-        while page := await merge_pages(self._store, spoken, limit=_PAGE, after=after):
+        spoken = self._list_sources(keys.by_invoker("events", tenant, user))
+        after = None
+        while page := await merge_pages(self._store, spoken, limit=_PAGE_ROWS, after=after):
             for key in (key for _, key, row in page if "deleted" not in row):
                 *_, session, _, sequence = key.split("/")
                 said[session].append(int(sequence))

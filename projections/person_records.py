@@ -19,7 +19,7 @@ from mnemolog.projections.views.erasures import erased_owners
 
 OWNED = ("memories", "retired", "messages")
 """The kinds of rows that belong to an agent and a person."""
-_PAGE = 1_000
+_PAGE_ROWS = 1_000
 Wanted = Callable[[int, Row], bool]
 """Tells from its slot and its row whether a record counts."""
 
@@ -132,7 +132,8 @@ class RecordFinder:
 
     async def _find_owned(self, tenant: str, user: str, wanted: Wanted) -> Records:
         """Return a person's memories and messages."""
-        found, hidden = Records(), await erased_owners(self._store, self._partitions, tenant)
+        found = Records()
+        hidden = await erased_owners(self._store, self._partitions, tenant)
         for what in OWNED:
             async for key, row in self._scan(keys.by_invoker(what, tenant, user)):
                 if is_visible(row, hidden) and wanted(slot_in(row["id"]), row):
@@ -143,7 +144,8 @@ class RecordFinder:
 
     async def find_tenant(self, tenant: str, wanted: Wanted, size: int) -> AsyncIterator[Records]:
         """Yield a tenant's data in parts of about `size` owners or spaces."""
-        part, seen = Records(), set[str]()
+        part = Records()
+        seen = set[str]()
         async for user in self._list_users(tenant, OWNED):
             if user not in seen:
                 seen.add(user)
@@ -200,7 +202,8 @@ class RecordFinder:
 
     async def find_speech(self, tenant: str, speaker: str, limit: int) -> Sequence[Speech]:
         """Return at most `limit` conversations of other users in which somebody of this name has spoken."""
-        stem, speeches = keys.spoken_by(tenant, speaker), []
+        stem = keys.spoken_by(tenant, speaker)
+        speeches = []
         for partition in self._partitions:
             for name, size in await self._store.names(partition, stem, after=stem, limit=limit):
                 user, agent, conversation = json.loads(name)[-3:]
@@ -220,10 +223,10 @@ class RecordFinder:
             stem = keys.by_invoker(what, tenant, "")
             for partition in self._partitions:
                 after = stem
-                while page := await self._store.names(partition, stem, after=after, limit=_PAGE):
+                while page := await self._store.names(partition, stem, after=after, limit=_PAGE_ROWS):
                     for after, _ in page:
                         yield after.removeprefix(stem)
-                    if len(page) < _PAGE:
+                    if len(page) < _PAGE_ROWS:
                         break
 
     async def _read_trace(self, tenant: str, kind: str, identifier: str) -> Row | None:
@@ -237,9 +240,9 @@ class RecordFinder:
     async def _scan(self, index: str, slot: int | None = None) -> AsyncIterator[tuple[str, Row]]:
         for partition in self._partitions if slot is None else [partition_of(slot, len(self._partitions))]:
             after = None
-            while page := await self._store.page(partition, index, limit=_PAGE, after=after):
+            while page := await self._store.page(partition, index, limit=_PAGE_ROWS, after=after):
                 for _, key, row in page:
                     yield key, row
-                if len(page) < _PAGE:
+                if len(page) < _PAGE_ROWS:
                     break
                 after = page[-1][:2]

@@ -118,7 +118,8 @@ class Projector:
         while True:
             if self._at is None:
                 self._at = await self._load_checkpoint()
-            batch, self._ahead = self._ahead or await self._prepare_batch(self._at), None
+            batch = self._ahead or await self._prepare_batch(self._at)
+            self._ahead = None
             if batch is not None:
                 begun = time.monotonic()
                 await self._apply_and_prepare(batch)

@@ -16,7 +16,7 @@ from mnemolog.projections.owned import Place, Source, find_slots, match_fields, 
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
-_PAGE = 1_000
+_PAGE_ROWS = 1_000
 _EARLIER = 20
 
 
@@ -125,7 +125,8 @@ class Provenance:
     async def find_undone(self, tenant: str, undo: str) -> tuple[Sequence[MemoryRow], Sequence[MessageRow]]:
         """Return the memories and the messages that an undo has changed."""
         rows = await self._read(tenant, self._list_sources(keys.undone(tenant, undo)))
-        memories, messages = [row for row in rows if "role" not in row], [row for row in rows if "role" in row]
+        memories = [row for row in rows if "role" not in row]
+        messages = [row for row in rows if "role" in row]
         return cast("Sequence[MemoryRow]", memories), cast("Sequence[MessageRow]", messages)
 
     async def find_waiting(
@@ -135,14 +136,14 @@ class Provenance:
 
         Only the messages for the endpoints with these `tags` count.
         """
-        page = await self._store.page(partition, keys.UNLEARNED, limit=_PAGE, after=after)
+        page = await self._store.page(partition, keys.UNLEARNED, limit=_PAGE_ROWS, after=after)
         due = [(key, row) for at, key, row in page if at < before]
         waiting = [
             WaitingConversation(tenant_of(key), row["agent"], row["invoker"], row["group"])
             for key, row in due
             if row.get("learner") in tags
         ]
-        return list(dict.fromkeys(waiting)), page[-1][:2] if len(due) == _PAGE else None
+        return list(dict.fromkeys(waiting)), page[-1][:2] if len(due) == _PAGE_ROWS else None
 
     async def read_spent_tokens(self, tenant: str, day: int) -> int:
         """Return the tokens that learning has cost on a day, which is counted from 1970."""
@@ -167,8 +168,8 @@ class Provenance:
         rows = [
             row
             for partition, names in wanted.items()
-            for start in range(0, len(names), _PAGE)
-            for row in await self._store.rows(partition, names[start : start + _PAGE])
+            for start in range(0, len(names), _PAGE_ROWS)
+            for row in await self._store.rows(partition, names[start : start + _PAGE_ROWS])
             if row and "id" in row
         ]
         return await self._drop_hidden(tenant, sorted(wanted), rows)

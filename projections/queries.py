@@ -177,7 +177,8 @@ class StoreQueries:
         partition = self._find_id_partition(space)
         if partition is None:
             return CountedPage([], 0)
-        index, matches = names.index("extractions", tenant), match_fields(space=space)
+        index = names.index("extractions", tenant)
+        matches = match_fields(space=space)
         rows = await self._store.page(partition, index, skip=skip, limit=limit, matches=matches)
         total = await self._store.count(partition, index, matches)
         return CountedPage(cast("Sequence[SessionRow]", [row for _, _, row in rows]), total)
@@ -237,7 +238,8 @@ class StoreQueries:
 
         A token does not name its tenant, so its partition is searched once, and remembered. Its row is read each time.
         """
-        index, partition = names.index("token", sha256), self._token_partitions.get(sha256)
+        index = names.index("token", sha256)
+        partition = self._token_partitions.get(sha256)
         if partition is not None and (page := await self._store.page(partition, index, limit=1)):
             return cast("TokenRow", page[0][2])
         if (row := await self._find_credential(index)) is None:

@@ -28,7 +28,7 @@ from mnemolog.projections.projector import Projector, project
 
 _SAMPLES = 20
 _NEIGHBOURS = 25
-_PAGE = 50
+_PAGE_ROWS = 50
 _ATTEMPTS = 100
 
 
@@ -130,12 +130,14 @@ class Rebuild:
         begun = [await self._versions.find_successor(partition, old) for partition in self._partitions]
         if new not in begun:
             await self._drop(new)
-        theirs, ours = self._open(old), self._open(new)
+        theirs = self._open(old)
+        ours = self._open(new)
         if self._filling is not None:
             await self._filling(new)
         projectors = [Projector(self._log, ours, partition) for partition in self._partitions]
         await self._fill(projectors)
-        compared, differences = 0, list[str]()
+        compared = 0
+        differences = list[str]()
         for partition in self._partitions if new not in begun else ():
             count, found = await self._compare(partition, theirs, ours, projectors[partition])
             compared += count
@@ -202,7 +204,8 @@ class Rebuild:
 
     async def _choose_samples(self, partition: int) -> tuple[Sequence[str], Sequence[str]]:
         end = await self._log.end(partition)
-        rows, indexes = set[str](), set[str]()
+        rows = set[str]()
+        indexes = set[str]()
         for _ in range(_SAMPLES):
             start = self._random.randrange(end) if end else 0
             for record in await self._log.facts(partition, start, _NEIGHBOURS):
@@ -225,7 +228,7 @@ async def _read_row(partition: int, key: str, store: Store) -> object:
 
 
 async def _read_index(partition: int, name: str, store: Store) -> object:
-    ends = [list(await store.page(partition, name, limit=_PAGE, newest_first=newest)) for newest in (False, True)]
+    ends = [list(await store.page(partition, name, limit=_PAGE_ROWS, newest_first=newest)) for newest in (False, True)]
     return await store.count(partition, name), ends
 
 

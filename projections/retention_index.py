@@ -126,7 +126,8 @@ class StoreDue:
         self, partition: int, index: str, before: int, counts: Callable[[Row], bool] = lambda _: True
     ) -> int:
         """Return how many rows of an index have a lower score, by binary search. Rows that count must come first."""
-        low, high = 0, await self._store.count(partition, index)
+        low = 0
+        high = await self._store.count(partition, index)
         while low < high:
             middle = (low + high) // 2
             found = await self._store.page(partition, index, skip=middle, limit=1)

@@ -68,7 +68,8 @@ class SelectedMemories:
         return sorted((row for row in rows if self.wanted.retired != is_current(row, self.now)), key=self._place)
 
     async def _read_page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:
-        listed, end = await self._select("memories"), None if limit is None else skip + limit
+        listed = await self._select("memories")
+        end = None if limit is None else skip + limit
         if self.wanted.retired is False:
             rows = await listed.page(skip, limit, after)
             if not skip and all(is_current(row, self.now) for row in rows):

@@ -25,7 +25,7 @@ _WORKERS = 2
 _PARTITIONS = 4
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _KAFKA_PORT = 9092
-_SHORTLY = 0.05
+_ALARM_SECONDS = 0.05
 _MNEMOLOG = [sys.executable, "-m", "mnemolog.runtime.cli"]
 
 
@@ -86,7 +86,7 @@ def _exit_on_signal(_: int, frame: FrameType | None) -> None:
     while frame is not None:
         if frame.f_code is subprocess.Popen.__init__.__code__:
             signal.signal(signal.SIGALRM, _exit_on_signal)
-            signal.setitimer(signal.ITIMER_REAL, _SHORTLY)
+            signal.setitimer(signal.ITIMER_REAL, _ALARM_SECONDS)
             return
         frame = frame.f_back
     raise SystemExit(0)

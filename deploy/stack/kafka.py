@@ -29,7 +29,7 @@ _HERE = Path(__file__).parent
 LIBRARIES = _HERE.parents[1] / ".stack" / "kafka-libs"
 _JARS = 46
 JAVA_OPTIONS = ["-Xmx384m", "-XX:+UseSerialGC"]
-_WAIT = 90.0
+_WAIT_SECONDS = 90.0
 _HOST = "127.0.0.1"
 _SETTINGS = {
     "process.roles": "broker,controller",
@@ -230,7 +230,7 @@ class Broker:
 
     def wait_ready(self) -> None:
         """Wait until the broker answers. Raises CannotStart."""
-        deadline = time.monotonic() + _WAIT
+        deadline = time.monotonic() + _WAIT_SECONDS
         while not self._answers():
             if self._process is None or self._process.poll() is not None or time.monotonic() > deadline:
                 self.kill()
@@ -257,7 +257,8 @@ class Broker:
     def _configure(self) -> None:
         """Write the settings, because the port may have changed."""
         self.folder.mkdir(parents=True, exist_ok=True)
-        node, kind = self._node, "SASL_SSL" if self._login else "PLAINTEXT"
+        node = self._node
+        kind = "SASL_SSL" if self._login else "PLAINTEXT"
         controller = f"{_HOST}:{node.controllers[node.number - 1]}"
         settings = {
             **_SETTINGS,
@@ -308,7 +309,8 @@ class Broker:
 
 def start_cluster(folder: Path, count: int = 3, settings: Mapping[str, str] | None = None) -> Sequence[Broker]:
     """Return the brokers of one cluster, started, each with a folder in this one. Raises CannotStart."""
-    controllers, cluster = [free_port() for _ in range(count)], _make_cluster_id()
+    controllers = [free_port() for _ in range(count)]
+    cluster = _make_cluster_id()
     settings = {**_COPIED, **(settings or {})}
     brokers = [
         Broker(folder / str(number), settings=settings, node=Node(number, controllers, cluster))

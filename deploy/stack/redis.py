@@ -10,7 +10,7 @@ from pathlib import Path
 from deploy.stack.kafka import CannotStart, free_port
 from deploy.stack.redis_program import redis_program
 
-_WAIT = 10.0
+_WAIT_SECONDS = 10.0
 _HOST = "127.0.0.1"
 
 
@@ -42,7 +42,7 @@ class Redis:
     def start(self) -> None:
         """Start the server and wait until it listens. Raises CannotStart."""
         self._process = subprocess.Popen(self._command, start_new_session=True)
-        deadline = time.monotonic() + _WAIT
+        deadline = time.monotonic() + _WAIT_SECONDS
         while time.monotonic() < deadline and self._process.poll() is None:
             with socket.socket() as probe:
                 if probe.connect_ex((_HOST, self._port)) == 0:

@@ -48,7 +48,8 @@ def _supports_tls(program: Path) -> bool:
 
 def _fetch(why: str) -> None:
     """Unpack the packages, and write a script that starts the server with their libraries."""
-    apt, unpack = shutil.which("apt-get"), shutil.which("dpkg-deb")
+    apt = shutil.which("apt-get")
+    unpack = shutil.which("dpkg-deb")
     if apt is None or unpack is None:
         message = f"{why}, and no apt-get to download it: install Redis, and the tests that need it will run"
         raise CannotStart(message)

@@ -19,7 +19,7 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import READ_BYTES, FactRecord
 from mnemolog.domain.values.streams import own_id
 
-_PAGE = 10_000
+_PAGE_ROWS = 10_000
 _NEAR = 8
 """Records between two wanted ones that are read along with them, because that is faster than another request."""
 
@@ -58,7 +58,8 @@ class FactIndex:
         for name in names:
             if (slot := AuditSubject(stream=name if "/" in name else f"{tenant}/{name}").slot) is None:
                 continue
-            partition, own = partition_of(slot, self.partitions), fact_lists.of_stream(tenant, own_id(name))
+            partition = partition_of(slot, self.partitions)
+            own = fact_lists.of_stream(tenant, own_id(name))
             if "/" in name or await self._store.offsets(partition, own, limit=1):
                 lists[partition] |= {own, fact_lists.of_parents(tenant, slot)}
             else:
@@ -93,16 +94,19 @@ class FactIndex:
         offsets = array("q")
         while True:
             start = offsets[-1] + 1 if offsets else 0
-            page = await self._store.offsets(partition, name, start=start, below=end, limit=_PAGE)
+            page = await self._store.offsets(partition, name, start=start, below=end, limit=_PAGE_ROWS)
             offsets.extend(page)
-            if len(page) < _PAGE:
+            if len(page) < _PAGE_ROWS:
                 return offsets
 
 
 class _SelectedFacts:
     def __init__(self, log: Facts, partitions: Mapping[int, _OffsetList]) -> None:
-        self._log, self._partitions = log, partitions
-        self.end, self.commands, self.bounds = log.end, log.commands, log.bounds
+        self._log = log
+        self._partitions = partitions
+        self.end = log.end
+        self.commands = log.commands
+        self.bounds = log.bounds
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
         """Return at most `limit` selected records, from offset `start` on."""
@@ -118,7 +122,10 @@ class _SelectedFacts:
 
 async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequence[FactRecord]:
     """Return the records that the log still has at these rising offsets; only the first ones if they are large."""
-    wanted, found, start, size = set(offsets), list[FactRecord](), 0, 0
+    wanted = set(offsets)
+    found = list[FactRecord]()
+    start = 0
+    size = 0
     for first, last in _group_offsets(offsets):
         start = max(start, first)
         while start <= last and size < READ_BYTES:

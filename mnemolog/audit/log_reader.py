@@ -21,7 +21,7 @@ from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
 from mnemolog.domain.values.streams import SINGLETONS, kind_of, own_id, tenant_of
 
-_PAGE = 2_000
+_PAGE_FACTS = 2_000
 _ATTEMPTS = 5
 
 _Result = TypeVar("_Result")
@@ -70,7 +70,7 @@ async def pages(
     end = await log.end(partition)
     below = end if below is None else min(below, end)
     while start < below:
-        page = await log.facts(partition, start, _PAGE)
+        page = await log.facts(partition, start, _PAGE_FACTS)
         if page and page[-1].offset >= below:
             page = [record for record in page if record.offset < below]
         if not page:  # only markers are left
@@ -158,7 +158,8 @@ class AuditSubject:
             return False
         headers = record.headers
         if self.stream is not None:
-            name, message = headers["stream"], f"message/{self.stream}"
+            name = headers["stream"]
+            message = f"message/{self.stream}"
             mine = name == self.stream if "/" in self.stream else own_id(name) == self.stream
             # An erasure of several messages names them only in its value.
             taken = headers["ce_type"] == MessageErased.TYPE and message.encode() in record.value

@@ -2,8 +2,8 @@
 
 1. Only facts of the asking tenant are used (guarantee 8).
 2. A search embeds the memories of the scope as they were: there is no second index. Vectors are cached under the
-   commitment of the fact that set the text, at most `_KEPT` of them and for `_FOR` seconds, so that erased data soon
-   leaves the cache, too. Equal texts are embedded once. Scopes of more than `_MOST` memories are refused.
+   commitment of the fact that set the text, at most `_KEPT` of them and for `_KEEP_SECONDS`, so that erased data
+   soon leaves the cache, too. Equal texts are embedded once. Scopes of more than `_MAX_MEMORIES` memories are refused.
 3. A question reads only the facts of its stream, its owner's slot or its tenant (`fact_index`).
 4. Questions run on two threads of their own, one at a time for each tenant. If a client disconnects, its question still
    runs to its end, and the tenant's next one waits for it.
@@ -38,11 +38,11 @@ from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.streams import stream
 
-_AT_ONCE = 2
-_MOST = 5_000
+_THREADS = 2
+_MAX_MEMORIES = 5_000
 _KEPT = 20_000
-_FOR = 600
-_BATCH = 64
+_KEEP_SECONDS = 600
+_BATCH_TEXTS = 64
 _DAY = re.compile(r"\d{4}-\d{2}-\d{2}")
 _VectorsByKey = Mapping[str, Sequence[float]]
 _T = TypeVar("_T")
@@ -62,7 +62,7 @@ class LogAudits:
         self._project = project
         self._embedder = embedder
         self._vectors: dict[bytes, tuple[float, Sequence[float]]] = {}
-        self._threads = ThreadPoolExecutor(_AT_ONCE, "mnemolog-audit")
+        self._threads = ThreadPoolExecutor(_THREADS, "mnemolog-audit")
         self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     async def history(self, question: AuditQuestion, on_progress: OnProgress = ignore_progress) -> Json:
@@ -76,10 +76,8 @@ class LogAudits:
     async def state(self, question: AuditQuestion, as_of: str, on_progress: OnProgress = ignore_progress) -> Json:
         """Return the rows at a moment, and what has been erased since. Raises InvalidQuestion."""
         replay = partial(self._replay_state, question=question, moment=_resolve_moment(as_of), on_progress=on_progress)
-        then, slot = (
-            await self._ask(question.tenant, await self._select(question), replay),
-            self._make_subject(question).slot,
-        )
+        then = await self._ask(question.tenant, await self._select(question), replay)
+        slot = self._make_subject(question).slot
         if question.stream is not None and slot is not None and not all(lost.sure for lost in then.lost):
             # The other facts of the slot may tell whether erased ones came before the moment.
             then = await self._ask(question.tenant, await self._index.slots([slot]), replay)
@@ -151,15 +149,16 @@ class LogAudits:
         async def read(log: Facts) -> tuple[PastState, list[PastRow], _VectorsByKey]:
             then = await self._replay_state(log, question, moment, on_progress)
             memories = [row for row in then.rows if row.kind == "memory"]
-            if len(memories) > _MOST:
+            if len(memories) > _MAX_MEMORIES:
                 message = (
-                    f"this scope had {len(memories)} memories then; a search of the past takes {_MOST} at the most"
+                    f"this scope had {len(memories)} memories then;"
+                    f" a search of the past takes {_MAX_MEMORIES} at the most"
                 )
                 raise InvalidQuestion(message)
             return then, memories, self._embed(memories, then.texts, on_progress) if embed else {}
 
         found = await self._ask(scope.tenant, selection or await self._select(question), read)
-        asyncio.get_running_loop().call_later(_FOR, self._let_go)
+        asyncio.get_running_loop().call_later(_KEEP_SECONDS, self._let_go)
         return found
 
     async def _ask(self, tenant: str, selection: Selection, work: Callable[[Facts], Awaitable[_T]]) -> _T:
@@ -206,7 +205,8 @@ class LogAudits:
         def is_wanted(record: FactRecord) -> bool:
             return about.wants(record) and record.headers["tenant"] == question.tenant
 
-        hiding, where = HidingReader(log), about.partitions(self._partitions)
+        hiding = HidingReader(log)
+        where = about.partitions(self._partitions)
         records = await collect_records(hiding, where, is_wanted, on_progress)
         await hiding.caught_up(where)
         unknown = 0
@@ -244,11 +244,11 @@ class LogAudits:
             else:
                 missing.setdefault(embedded_part(row.fields["content"]), []).append(texts[row.key])
         ordered = sorted(missing, key=len)
-        for at in range(0, len(ordered), _BATCH):
-            some = ordered[at : at + _BATCH]
+        for at in range(0, len(ordered), _BATCH_TEXTS):
+            some = ordered[at : at + _BATCH_TEXTS]
             for text, vector in zip(some, self._embedder.embed(some), strict=True):
                 vectors |= dict.fromkeys(missing[text], vector)
-            on_progress("embedding", min(at + _BATCH, len(ordered)), len(ordered))
+            on_progress("embedding", min(at + _BATCH_TEXTS, len(ordered)), len(ordered))
         now = time.monotonic()
         self._vectors.update({commitment: (now, vector) for commitment, vector in vectors.items()})
         self._let_go()
@@ -256,7 +256,7 @@ class LogAudits:
 
     def _let_go(self) -> None:
         """Remove expired vectors from the cache, and the oldest if there are too many."""
-        old = time.monotonic() - _FOR
+        old = time.monotonic() - _KEEP_SECONDS
         kept = [(name, one) for name, one in list(self._vectors.items()) if one[0] > old]
         self._vectors = dict(kept[-_KEPT:])
 
@@ -267,7 +267,9 @@ class _TenantReader:
     def __init__(self, log: Facts, tenant: str) -> None:
         self._log = log
         self._tenant = tenant
-        self.end, self.commands, self.bounds = log.end, log.commands, log.bounds
+        self.end = log.end
+        self.commands = log.commands
+        self.bounds = log.bounds
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
         """Return records, with those of other tenants emptied: only their offsets are left."""

@@ -168,7 +168,8 @@ class Streams:
 
     def add(self, headers: Mapping[str, str], value: bytes) -> None:
         """Add a fact; of an erasure, also the links of the facts that it erased."""
-        stream, slot = headers["stream"], int(headers["slot"])
+        stream = headers["stream"]
+        slot = int(headers["slot"])
         link = link_of(headers, value)
         self._put(stream, slot, int(headers["version"]), int(headers["ordinal"]), link)
         self.chains[stream, int(headers["version"])] = headers["chain"]
@@ -177,7 +178,8 @@ class Streams:
                 self._put(stream, slot, int(gone["version"]), int(gone["ordinal"]), bytes.fromhex(gone["link"]))
 
     def _put(self, stream: str, slot: int, version: int, ordinal: int, link: bytes) -> None:
-        versions, ordinals = self.versions.setdefault(stream, {}), self.ordinals.setdefault(slot, {})
+        versions = self.versions.setdefault(stream, {})
+        ordinals = self.ordinals.setdefault(slot, {})
         refuse_if(version in versions or ordinal in ordinals, f"version {version} of {stream} exists twice")
         versions[version] = ordinals[ordinal] = link
 
@@ -200,7 +202,8 @@ class Streams:
                     chain = None
                 said = self.chains.get((stream, version))
                 refuse_if(chain and said and said != chain, f"the chain of {stream} breaks at version {version}")
-                chain, before = chain or said, version
+                chain = chain or said
+                before = version
 
     def links(self, slot: int) -> list[bytes]:
         """Return a slot's links in the order of their ordinals. Raises Refused if one is missing."""
@@ -217,7 +220,8 @@ def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
     manifest = json.loads((folder / "manifest.json").read_bytes())
     refuse_if(manifest.get("format") != EXPORT, f"the manifest is not of {EXPORT}")
     whole = not manifest["chosen"]
-    streams, count = Streams(), 0
+    streams = Streams()
+    count = 0
     for headers, value in facts_of(folder, manifest["sha256"]):
         streams.add(headers, value)
         count += 1
@@ -293,7 +297,8 @@ def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapp
         "the receipt is signed by a key that is not trusted",
     )
     check_signature(receipt["key"], receipt["signature"], signed(receipt))
-    stream, slot = receipt["stream"], receipt["slot"]
+    stream = receipt["stream"]
+    slot = receipt["slot"]
     entry = receipt.get("entry")  # the first receipts have none: they are about a whole stream
     versions = [bytes.fromhex(link) for link in receipt["links"]]
     ordinals = [bytes.fromhex(link) for link in slot["links"]]
@@ -301,8 +306,11 @@ def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapp
     standing = set(range(len(versions)))
     things = 0
     for fact in receipt["erasures"]:
-        headers, value = fact["headers"], fact["value"].encode()
-        link, version, ordinal = link_of(headers, value), int(headers["version"]), int(headers["ordinal"])
+        headers = fact["headers"]
+        value = fact["value"].encode()
+        link = link_of(headers, value)
+        version = int(headers["version"])
+        ordinal = int(headers["ordinal"])
         refuse_if(
             headers["stream"] != stream or int(headers["slot"]) != slot["slot"], "an erasure is not of this stream"
         )

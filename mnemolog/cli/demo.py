@@ -102,7 +102,8 @@ def _show_recall(server: DemoServer | ServerProcess) -> None:
     with Memory(server.url, token=token) as memory:
         allergy = memory.add("Ann's daughter is allergic to peanuts.", user="ann")
         memory.conversation("monday", user="ann").add("user", "My daughter is called Mia, and she loves lemon cake.")
-        talk, question = memory.conversation("friday", user="ann"), "What should I bake for my daughter?"
+        talk = memory.conversation("friday", user="ann")
+        question = "What should I bake for my daughter?"
         turn = talk.begin_turn(question, budget=200)
         context = turn.context
         _note(f"in a new conversation Ann asks {question!r}; one call gives {context.tokens} tokens for the prompt:")
@@ -114,7 +115,8 @@ def _show_recall(server: DemoServer | ServerProcess) -> None:
 
 
 def _show_sessions(sdks: _Sdks, server: DemoServer | ServerProcess) -> None:
-    datarobot, spaces = sdks.datarobot, sdks.spaces
+    datarobot = sdks.datarobot
+    spaces = sdks.spaces
     _say("3. A conversation, through DataRobot's SDK")
     token = run_json("tokens", "create", "--tenant", "acme", "--user", "ann", "--data", str(server.data))
     datarobot.Client(endpoint=f"{server.url}/api/v2", token=token["token"])

@@ -62,7 +62,8 @@ def _parse_requests(options: argparse.Namespace) -> Sequence[Json]:
 
 async def _erase_each(calls: TenantCalls, requests: Sequence[Json]) -> Erasure:
     """Return the last erasure. A thing that is held or missing does not stop the others; its error follows them."""
-    erasures, refusals = [], []
+    erasures = []
+    refusals = []
     for request in requests:
         try:
             erasures.append(await calls.fetch(Erasure, "erasures.erase", request))

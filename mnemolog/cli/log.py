@@ -22,8 +22,8 @@ from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.sqlite import SqliteLog
 
-_POLL = 0.2
-_PAGE = 1_000
+_POLL_SECONDS = 0.2
+_PAGE_FACTS = 1_000
 _WIDTH = 160
 
 
@@ -42,11 +42,11 @@ async def show(settings: Settings, stream: str | None, *, last: int, follow: boo
         _print(records, as_json=as_json, seen=seen)
         at = await log.end(0)
         while follow:
-            fresh = await log.facts(0, at, _PAGE)
+            fresh = await log.facts(0, at, _PAGE_FACTS)
             _print([record for record in fresh if _is_of_stream(record, stream)], as_json=as_json, seen=seen)
             at = fresh[-1].offset + 1 if fresh else at
             if not fresh:
-                await asyncio.sleep(_POLL)
+                await asyncio.sleep(_POLL_SECONDS)
     finally:
         await log.close()
         await record_reads(settings, seen, UsageScope(stream=stream))

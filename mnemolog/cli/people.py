@@ -30,7 +30,7 @@ from mnemolog.runtime.connection import TenantCalls, connect
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.people_models import PeoplePage, Person, PersonErased, PersonPreview, SpokenIn
 
-_PAGE = 1_000
+_PAGE_PEOPLE = 1_000
 
 
 async def people(settings: Settings, options: argparse.Namespace) -> int:
@@ -66,7 +66,7 @@ async def people(settings: Settings, options: argparse.Namespace) -> int:
 async def _list(calls: TenantCalls, *, in_json: bool) -> None:
     after: str | None = ""
     while after is not None:
-        found = await calls.fetch(PeoplePage, "people.page", {"after": after, "limit": _PAGE})
+        found = await calls.fetch(PeoplePage, "people.page", {"after": after, "limit": _PAGE_PEOPLE})
         for one in found.items:
             counts = _describe_counts(one.model_dump(exclude={"user"}))
             text = json.dumps(one.model_dump(), ensure_ascii=False) if in_json else f"{one.user}: {counts}"

@@ -38,9 +38,9 @@ from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.runtime.settings.tls import kafka_options
 from mnemolog.runtime.sharing.publishing import FolderPublishing
 
-_CHUNK = 500
+_CHUNK_LINES = 500
 _AHEAD = 4
-_PATIENCE = 120.0
+_PATIENCE_SECONDS = 120.0
 _SHOWN = 20
 _ACTOR = "operator/publish"
 
@@ -71,17 +71,17 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     report = PublishReport(following=options.start)
     complaints: list[str] = []
     try:
-        with ExitStack() as held:
-            lines = _open_input(options.file, held)
+        with ExitStack() as stack:
+            lines = _open_input(options.file, stack)
             whole = _count_lines(options.file)
-            publisher = held.enter_context(_create_publisher(settings, options))
-            bar = held.enter_context(ProgressBar())
+            publisher = stack.enter_context(_create_publisher(settings, options))
+            bar = stack.enter_context(ProgressBar())
             name = options.name or ("-" if options.file == "-" else Path(options.file).name)
             found = documents(lines_of(lines, options.encoding or ""))
             for chunk in _await_outcomes(publisher, _publish_chunks(publisher, found, name, options.start)):
                 for line, outcome in chunk:
                     _count(report, complaints, line, outcome)
-                if whole > _CHUNK:
+                if whole > _CHUNK_LINES:
                     bar.update("published", report.following - options.start, max(0, whole - options.start + 1))
     except Malformed as error:
         message = f"{options.file} cannot be read: {error}"
@@ -115,7 +115,8 @@ def _create_publisher(settings: Settings, options: argparse.Namespace) -> Publis
     actor = actor or _ACTOR
     servers = options.to or (settings.kafka if settings.runtime == "kafka" else "")
     if servers:
-        prefix, security = settings.topic_prefix, kafka_options(settings, blocking=True)
+        prefix = settings.topic_prefix
+        security = kafka_options(settings, blocking=True)
         signing = signer or Signatory(settings).signer(tenant, actor)
         return Publisher(servers, tenant=tenant, actor=actor, topic_prefix=prefix, signing=signing, **security)
     return Publisher(FolderPublishing(settings, tenant, actor, signer.headers if signer else None))
@@ -140,11 +141,11 @@ def _read_credentials(files: Sequence[Path]) -> dict[str, str]:
     return found
 
 
-def _open_input(file: str, held: ExitStack) -> IO[bytes]:
+def _open_input(file: str, stack: ExitStack) -> IO[bytes]:
     if file == "-":
         return sys.stdin.buffer
     try:
-        return held.enter_context(Path(file).open("rb"))
+        return stack.enter_context(Path(file).open("rb"))
     except OSError as error:
         message = f"{file} cannot be read: {error.strerror}"
         raise BadConfiguration(message) from None
@@ -169,7 +170,7 @@ def _publish_chunks(publisher: Publisher, found: Iterator[Document], name: str, 
         if document.line >= start:
             key = hashlib.sha256(f"{name}:{said[digest]}:".encode() + text).hexdigest()
             chunk.append(_publish_line(publisher, document, key))
-        if len(chunk) == _CHUNK:
+        if len(chunk) == _CHUNK_LINES:
             yield chunk
             chunk = []
     if chunk:
@@ -201,7 +202,7 @@ def _await_outcomes(
 
 
 def _collect_outcomes(publisher: Publisher, chunk: list[_Line]) -> list[tuple[_Line, Outcome | None]]:
-    found = iter(publisher.outcomes([line.receipt for line in chunk if line.receipt is not None], _PATIENCE))
+    found = iter(publisher.outcomes([line.receipt for line in chunk if line.receipt is not None], _PATIENCE_SECONDS))
     return [(line, next(found) if line.receipt is not None else None) for line in chunk]
 
 

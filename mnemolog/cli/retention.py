@@ -61,7 +61,8 @@ async def _scan_topics(settings: Settings) -> Sequence[NotPurged]:
     async with open_audit_log(settings) as here:
         with ProgressBar() as bar:
             facts = [await find_uncleaned(here.log, partition, bar.update) for partition in range(here.partitions)]
-        kept, oldest = 0, []
+        kept = 0
+        oldest = []
         for partition in range(here.partitions):
             first, following = await here.log.bounds(partition)
             kept += following - first

@@ -47,7 +47,7 @@ from mnemolog.workers.usage.kafka import KafkaUsage
 _EXISTS = 36
 _REFUSED = frozenset({40, 44})
 """Kafka's error codes for an invalid setting, and for one that the service's policy forbids."""
-_WAIT, _PAUSE = 30.0, 0.1
+_WAIT_SECONDS, _PAUSE_SECONDS = 30.0, 0.1
 
 
 async def run(settings: Settings, options: argparse.Namespace, say: Callable[[str], object]) -> int:
@@ -110,12 +110,14 @@ async def _create(
 
 async def _wait_for_topics(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
     """Wait until the cluster shows all topics: brokers learn of new ones with a delay."""
-    deadline = time.monotonic() + _WAIT
+    deadline = time.monotonic() + _WAIT_SECONDS
     while len(there := await _describe_declared(admin, declared)) < len(declared):
         if time.monotonic() > deadline:
-            message = f"of {len(declared)} topics, the cluster shows {len(there)} after {_WAIT:.0f} s; try again"
+            message = (
+                f"of {len(declared)} topics, the cluster shows {len(there)} after {_WAIT_SECONDS:.0f} s; try again"
+            )
             raise Unavailable(message)
-        await asyncio.sleep(_PAUSE)
+        await asyncio.sleep(_PAUSE_SECONDS)
     return there
 
 
@@ -179,7 +181,8 @@ async def _print_dead_letters(where: Cluster, options: argparse.Namespace) -> in
 def repartition(settings: Settings, options: argparse.Namespace) -> int:
     """Copy the log to new topics; return the exit code."""
     fresh = replace(settings, partitions=_parse_number(options.to_partitions), topic_prefix=options.to_prefix)
-    old, new = cluster(settings), cluster(fresh)
+    old = cluster(settings)
+    new = cluster(fresh)
     if old.prefix == new.prefix:
         message = "--to-prefix must be another prefix than MNEMOLOG_TOPIC_PREFIX: the old topics stay as they are"
         raise BadConfiguration(message)
@@ -206,8 +209,10 @@ def _parse_number(text: str) -> int:
 
 
 async def _copy_topics(old: Cluster, new: Cluster) -> tuple[int, int]:
-    source, target = KafkaLog(old), KafkaLog(new)
-    before, after = KafkaUsage(old), KafkaUsage(new)
+    source = KafkaLog(old)
+    target = KafkaLog(new)
+    before = KafkaUsage(old)
+    after = KafkaUsage(new)
     try:
         with ProgressBar() as bar:
             await source.start()

@@ -82,5 +82,6 @@ def _format_undo(undo: Undone, *, applied: bool) -> Iterator[str]:
 
 def format_item(label: str, item: UndoChange | UndoConflict | UndoAnswer | ErasureItem) -> str:
     """Return the line for an item of a plan."""
-    text, where = " ".join(item.text.split()), "/".join(filter(None, (item.user, item.conversation)))
+    text = " ".join(item.text.split())
+    where = "/".join(filter(None, (item.user, item.conversation)))
     return f"  {label:10}  {item.id}  {where}: {text[:_WIDTH]}{'…' * (len(text) > _WIDTH)}"

@@ -33,7 +33,7 @@ from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.kafka import KafkaLog
 
 _CATCH_UP_SECONDS = 60.0
-_LOOK = 0.1
+_POLL_SECONDS = 0.1
 
 
 async def migrate(settings: Settings, options: argparse.Namespace) -> int:
@@ -68,7 +68,8 @@ async def _open_model(settings: Settings, name: str, client: AsyncQdrantClient) 
 
 @asynccontextmanager
 async def _open_sources(settings: Settings) -> AsyncIterator[tuple[KafkaLog, RedisStore]]:
-    log, views = KafkaLog(cluster(settings)), store(settings)
+    log = KafkaLog(cluster(settings))
+    views = store(settings)
     try:
         await log.start()
         await _wait_for_views(log, views, range(settings.partitions))
@@ -93,7 +94,7 @@ async def _wait_for_views(log: KafkaLog, views: RedisStore, partitions: range) -
             except Unavailable:
                 if asyncio.get_running_loop().time() > deadline:
                     raise
-            await asyncio.sleep(_LOOK)
+            await asyncio.sleep(_POLL_SECONDS)
 
 
 async def _drop(client: AsyncQdrantClient, wanted: Collection, now: str | None) -> int:

@@ -17,7 +17,7 @@ from mnemolog.client.errors import Invalid
 from mnemolog.client.requests import ClientRequest, HttpAnswer
 from mnemolog.domain.values.errors import Unavailable
 
-_TIMEOUT = 60.0
+_TIMEOUT_SECONDS = 60.0
 """Seconds. Searches and writes are answered within ten."""
 _MAX_CONCURRENCY = 100
 """Requests of one event loop that are sent at the same time."""
@@ -79,7 +79,8 @@ class HttpTransport:
         """Close the connections. An event loop closes its own when their pool is dropped."""
         self._reset_after_fork()
         with self._lock:
-            self._closed, self._pools = True, {}
+            self._closed = True
+            self._pools = {}
             if not self._active:
                 self._client.close()
 
@@ -111,7 +112,7 @@ class HttpTransport:
             self._check_open()
             if pool := self._pools.get(loop):
                 return pool
-            pool = _LoopPool(http_client.create_async_client(self._url, timeout=_TIMEOUT, verify=self._ssl))
+            pool = _LoopPool(http_client.create_async_client(self._url, timeout=_TIMEOUT_SECONDS, verify=self._ssl))
             self._pools = {other: kept for other, kept in self._pools.items() if not other.is_closed()} | {loop: pool}
         await anext(pool.lifetime)
         return pool
@@ -121,7 +122,7 @@ class HttpTransport:
         path = "/".join(_DOT_SEGMENTS.get(part, part) for part in path.split("/"))  # a name, not a step upwards
         headers = request.headers | ({"authorization": f"Bearer {_check_token(token)}"} if token else {})
         url = f"{self._url}{path}{mark}{query}"
-        timeout = httpx2.Timeout(_TIMEOUT, read=request.timeout or _TIMEOUT)
+        timeout = httpx2.Timeout(_TIMEOUT_SECONDS, read=request.timeout or _TIMEOUT_SECONDS)
         return {
             "method": request.method,
             "url": url,
@@ -156,9 +157,10 @@ class HttpTransport:
             raise Invalid(message)
 
     def _reset(self) -> None:
-        self._lock, self._active = threading.Lock(), 0
+        self._lock = threading.Lock()
+        self._active = 0
         self._pools = {}
-        self._client = http_client.create_client(self._url, timeout=_TIMEOUT, verify=self._ssl)
+        self._client = http_client.create_client(self._url, timeout=_TIMEOUT_SECONDS, verify=self._ssl)
         self._pid = os.getpid()
 
     def _reset_after_fork(self) -> None:
@@ -170,7 +172,8 @@ class _LoopPool:
     """The connections of one event loop, which no other loop can use or close."""
 
     def __init__(self, client: httpx2.AsyncClient) -> None:
-        self.client, self.active = client, 0
+        self.client = client
+        self.active = 0
         self.slots = asyncio.Semaphore(_MAX_CONCURRENCY)
         self.lifetime = _close_with_loop(client)
 

@@ -19,7 +19,7 @@ from mnemolog.client.corrections import (  # noqa: F401 -- released programs imp
 from mnemolog.client.models import Entry, Json, Message
 from mnemolog.client.requests import ClientRequest, Name, Whose, make_request
 
-_TIMEOUT = 900.0
+_TIMEOUT_SECONDS = 900.0
 """Seconds for a request in which a model reads a piece."""
 
 
@@ -83,7 +83,7 @@ def learn(name: Name, whose: Whose, total: Learned, **arguments: Any) -> ClientR
         total.messages += body.get("messages", 0)
         return str(body["next"]) if body["next"] else None
 
-    return replace(make_request("learning.learn", read, name=name, **whose, **arguments), timeout=_TIMEOUT)
+    return replace(make_request("learning.learn", read, name=name, **whose, **arguments), timeout=_TIMEOUT_SECONDS)
 
 
 def estimate(name: Name, whose: Whose, **arguments: Any) -> ClientRequest[LearningEstimate]:

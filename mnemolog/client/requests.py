@@ -29,16 +29,16 @@ Name = str | int | uuid.UUID
 """An id or a name. It is stored as text, so 42 and "42" are the same."""
 Whose = Mapping[str, Name | None]
 """A user and an agent; a person's token needs no user."""
-_FINE = 300
+_FIRST_FAILING_STATUS = 300
 _AGAIN = frozenset({429, 502, 503, 504})
 _REFUSALS: Mapping[int, type[MnemologError]] = {401: NotAllowed, 403: NotAllowed, 404: NotFound, 409: Conflict}
-_SERVER = 500
-_FIRST_PAUSE, _LONGEST_PAUSE = 0.05, 2.0
+_SERVER_ERROR = 500
+_FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.05, 2.0
 MOST_AT_ONCE, PAGE = 200, 1_000
 """How many messages one request may add, and how many one may return."""
 LONGEST_QUERY = 5_000
 """How many characters a search may have. Frameworks search for whole messages, of which the beginning must do."""
-_BATCH, _BATCH_BYTES = 100, 1 << 20
+_BATCH_MEMORIES, _BATCH_BYTES = 100, 1 << 20
 """How many memories one request adds, and how long it may be unless a single memory is longer."""
 _MESSAGE_BYTES = COMMAND_LIMIT - (64 << 10)
 """How long the messages of one request may be; the rest of a command is for names."""
@@ -111,7 +111,7 @@ class ClientRequest(Generic[T]):
 
     def result(self, answer: HttpAnswer) -> T:
         """Return the result in a response. Raises the error for a refusal."""
-        if answer.status < _FINE:
+        if answer.status < _FIRST_FAILING_STATUS:
             try:
                 return self.read(json.loads(answer.body) if answer.body else None)
             except (ValueError, KeyError, TypeError) as error:
@@ -143,7 +143,7 @@ def _make_error(status: int, said: Json) -> MnemologError:
         return Conflict(detail, said.get("existing"))
     if said.get("reason") == "too-large":
         return TooLarge(detail)
-    away = status >= _SERVER or status in _AGAIN
+    away = status >= _SERVER_ERROR or status in _AGAIN
     return _REFUSALS.get(status, Unavailable if away else Invalid)(detail)
 
 
@@ -151,7 +151,7 @@ def pause(answer: HttpAnswer | None, tries: int, left: float) -> float | None:
     """Return the seconds to wait before repeating a request, or None. `answer` is None if no response came."""
     if answer is not None and answer.status not in _AGAIN:
         return None
-    seconds = min(_FIRST_PAUSE * 2**tries, _LONGEST_PAUSE)
+    seconds = min(_FIRST_PAUSE_SECONDS * 2**tries, _MAX_PAUSE_SECONDS)
     if answer is not None and answer.retry_after is not None:
         seconds = max(seconds, answer.retry_after)
     return seconds if seconds < left else None
@@ -210,7 +210,8 @@ def _clean_arguments(arguments: Mapping[str, Any]) -> Json:
 
 def make_request(operation: str, read: Callable[[Any], T], /, **given: Any) -> ClientRequest[T]:
     """Return the call of a use case in `mnemolog.api`. Arguments that are None are left out. Raises Invalid."""
-    route, arguments = ROUTES[operation], _clean_arguments(given)
+    route = ROUTES[operation]
+    arguments = _clean_arguments(given)
     in_path = {name: quote(format_name(name, given[name]), safe="") for name in given if f"{{{name}}}" in route.path}
     rest = {name: value for name, value in arguments.items() if name not in in_path}
     body, query = (rest, {}) if route.has_body else (None, {name: _format_query(one) for name, one in rest.items()})
@@ -232,7 +233,8 @@ def _split_batches(items: Iterable[Json], most: int, most_bytes: int) -> Iterato
         length = len(_encode_json(item))
         if batch and (len(batch) == most or size + length > most_bytes):
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
         batch.append(item)
         size += length
     if batch:
@@ -276,7 +278,7 @@ def add_many(
                 raise Invalid(message)
         return _clean_arguments({"text": "", "user": user, "agent": agent, **memory})
 
-    for batch in _split_batches(map(complete, memories), _BATCH, _BATCH_BYTES):
+    for batch in _split_batches(map(complete, memories), _BATCH_MEMORIES, _BATCH_BYTES):
         yield make_request("memories.add_many", _parse_added, memories=batch)
 
 

@@ -611,7 +611,8 @@ class Conversation:
         `instructions` tell the model what else to note, or to leave out. Raises Invalid if no model is set. After
         Unavailable, call it again: it goes on where it was.
         """
-        total, after = Learned(), None
+        total = Learned()
+        after = None
         request = partial(learning.learn, self.name, self._whose, total, failed=failed, instructions=instructions)
         while after := self._send(request(after=after)):
             pass

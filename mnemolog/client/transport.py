@@ -22,7 +22,7 @@ from mnemolog.client.requests import ClientRequest, HttpAnswer, RandomKey
 from mnemolog.domain.values.errors import FolderInUse
 
 _TENANT = re.compile(r"[^/\s][^/]*(/[^/]+)?")
-_LONGEST_TENANT = 256
+_MAX_TENANT_CHARACTERS = 256
 _log = logging.getLogger("mnemolog")
 _TEMPORARY = ":memory:"
 _HOST = re.compile(r"[\w.-]+:[0-9]+")
@@ -124,7 +124,8 @@ class _UnansweredWrites:
     @contextmanager
     def choose_key(self, request: ClientRequest[Any], arguments: bytes) -> Iterator[str]:
         """Provide the idempotency key for one attempt."""
-        write, is_random = (request.operation, hash(arguments)), isinstance(request.key, RandomKey)
+        write = (request.operation, hash(arguments))
+        is_random = isinstance(request.key, RandomKey)
         key = self._keys.pop(write, request.key) if is_random else request.key
         try:
             yield key
@@ -143,9 +144,9 @@ class FolderTransport:
         """Open the folder, or else a temporary one. Raises FolderInUse, Invalid, Unavailable."""
         tenant = options.tenant
         if tenant is not None and not (
-            _TENANT.fullmatch(tenant) and tenant.isprintable() and len(tenant) <= _LONGEST_TENANT
+            _TENANT.fullmatch(tenant) and tenant.isprintable() and len(tenant) <= _MAX_TENANT_CHARACTERS
         ):
-            message = f"a tenant is a name, or provider/subscriber, of at most {_LONGEST_TENANT} characters"
+            message = f"a tenant is a name, or provider/subscriber, of at most {_MAX_TENANT_CHARACTERS} characters"
             raise Invalid(message)
         from mnemolog.runtime.settings.settings import BadConfiguration
 

@@ -124,7 +124,8 @@ def decode_command(record: CommandRecord) -> Envelope:
     if len(identifier) > ID_LIMIT or len(tenant) > TENANT_LIMIT or len(actor) > NAME_LIMIT:
         message = f"an id has at most {ID_LIMIT} characters, a tenant {TENANT_LIMIT}, an actor {NAME_LIMIT}"
         raise Malformed(message)
-    trace, proof = trace_of(record.headers.get("traceparent", "")), proof_of(record.headers, record.value)
+    trace = trace_of(record.headers.get("traceparent", ""))
+    proof = proof_of(record.headers, record.value)
     return Envelope(identifier, tenant, actor, slot, secret, command, trace, proof, record.clock)
 
 
@@ -155,7 +156,7 @@ def explain(error: ValidationError, *, named: bool = False) -> str:
 
 def seal(  # noqa: PLR0913 -- all fields of a fact, by name
     draft: Draft,
-    case: DecisionContext,
+    context: DecisionContext,
     *,
     time: int,
     version: int,
@@ -168,26 +169,26 @@ def seal(  # noqa: PLR0913 -- all fields of a fact, by name
 ) -> tuple[Fact, FactRecord]:
     """Turn a draft into a fact and its record: salt, digest, commitment, link, chain."""
     key = fact_key(draft.stream, version)
-    salt = hash_chain.salt(case.secret, key)
-    part = None if draft.part is None else canonical_part(case.command.parts[draft.part])
+    salt = hash_chain.salt(context.secret, key)
+    part = None if draft.part is None else canonical_part(context.command.parts[draft.part])
     digest = b"" if part is None else hash_chain.digest(salt, part)
     value = canonical_json.dumps(
         {"salt": salt.hex(), "digest": digest.hex() or None, "body": dump_given(draft.payload)}
     )
-    rules = case.rules.hash
+    rules = context.rules.hash
     sealed = (
         draft.payload.TYPE,
         to_text(time),
         draft.subject,
-        case.tenant,
+        context.tenant,
         draft.stream,
         str(version),
-        str(case.slot),
+        str(context.slot),
         str(ordinal),
-        case.id,
+        context.id,
         str(index),
         str(count),
-        case.actor,
+        context.actor,
         rules,
     )
     link = hash_chain.link(sealed, hash_chain.commitment(value))
@@ -201,15 +202,15 @@ def seal(  # noqa: PLR0913 -- all fields of a fact, by name
         draft.payload,
         time,
         draft.subject,
-        case.tenant,
+        context.tenant,
         draft.stream,
         version,
-        case.slot,
+        context.slot,
         ordinal,
-        case.id,
+        context.id,
         index,
         count,
-        case.actor,
+        context.actor,
         rules,
         salt,
         digest,

@@ -55,17 +55,20 @@ _GONE: dict[str, Callable[[StateReader, DecisionContext, str], Decision]] = {
 }
 
 
-def _erase(seen: StateReader, case: DecisionContext, command: EraseRange) -> Decision:
-    return _ERASERS[command.target.kind](seen, case, command)
+def _erase(reader: StateReader, context: DecisionContext, command: EraseRange) -> Decision:
+    return _ERASERS[command.target.kind](reader, context, command)
 
 
-def _decide_erasure(seen: StateReader, case: DecisionContext, command: Erase) -> Decision:
-    kind, identifier = command.target.kind, command.target.id
+def _decide_erasure(reader: StateReader, context: DecisionContext, command: Erase) -> Decision:
+    kind = command.target.kind
+    identifier = command.target.id
     if kind == "memory":
-        return memory_erasure.purge(seen, case, stream(case.tenant, kind, identifier), alone=command.target.alone)
+        return memory_erasure.purge(
+            reader, context, stream(context.tenant, kind, identifier), alone=command.target.alone
+        )
     if kind == "message":
-        return message_erasure.purge(seen, case, identifier, alone=command.target.alone)
-    return _GONE[kind](seen, case, stream(case.tenant, kind, identifier))
+        return message_erasure.purge(reader, context, identifier, alone=command.target.alone)
+    return _GONE[kind](reader, context, stream(context.tenant, kind, identifier))
 
 
 _DECIDERS: dict[type[Command], Callable[[StateReader, DecisionContext, Any], Decision]] = {
@@ -115,7 +118,7 @@ Sealed = list[tuple[Fact, FactRecord]]
 
 
 def decide(
-    seen: StateReader, envelope: Envelope, at: int, source: Position, rules: Rules
+    reader: StateReader, envelope: Envelope, at: int, source: Position, rules: Rules
 ) -> Sealed | Accepted | Rejected:
     """Decide one command.
 
@@ -139,35 +142,35 @@ def decide(
     case = DecisionContext(
         envelope.id, envelope.tenant, envelope.actor, slot, envelope.secret, envelope.command, at, rules, envelope.clock
     )
-    acceptance = seen.acceptance(slot, envelope.id)
-    if acceptance is not None and in_window(seen, slot, acceptance, rules):
-        return _repeat(seen, acceptance, envelope)
-    if refused := hold.refusal(seen, case, envelope.command):
+    acceptance = reader.acceptance(slot, envelope.id)
+    if acceptance is not None and in_window(reader, slot, acceptance, rules):
+        return _repeat(reader, acceptance, envelope)
+    if refused := hold.refusal(reader, case, envelope.command):
         return refused
-    decision = _DECIDERS[type(envelope.command)](seen, case, envelope.command)
+    decision = _DECIDERS[type(envelope.command)](reader, case, envelope.command)
     if isinstance(decision, Rejected):
         return decision
     opens = type(envelope.command) in OPENS or isinstance(decision[0].payload, memory.MemoryAdded)
-    if rules.unique_ids and opens and _is_id_taken(seen, case, decision[0]):
+    if rules.unique_ids and opens and _is_id_taken(reader, case, decision[0]):
         detail = "its secret has made this id before; send it again with 32 random bytes of its own"
         return Rejected(Reason.INVALID, detail)
-    return _seal_drafts(seen, case, decision, source, envelope.trace)
+    return _seal_drafts(reader, case, decision, source, envelope.trace)
 
 
-def _is_id_taken(seen: StateReader, case: DecisionContext, made: Draft) -> bool:
+def _is_id_taken(reader: StateReader, context: DecisionContext, made: Draft) -> bool:
     """Tell whether the id that a command makes is there already; that of an ended stream is."""
-    if seen.slot(case.slot).last // 1_000 < case.at // 1_000:
+    if reader.slot(context.slot).last // 1_000 < context.at // 1_000:
         return False  # no id of this slot is of this millisecond yet
     identifier = message.message_of(made.subject)
-    opened = identifier == own_id(made.stream) and seen.stream(made.stream) is not None
-    return opened or (identifier != made.subject and seen.group_of(identifier) is not None)
+    opened = identifier == own_id(made.stream) and reader.stream(made.stream) is not None
+    return opened or (identifier != made.subject and reader.group_of(identifier) is not None)
 
 
-def _repeat(seen: StateReader, acceptance: Acceptance, envelope: Envelope) -> Accepted | Rejected:
+def _repeat(reader: StateReader, acceptance: Acceptance, envelope: Envelope) -> Accepted | Rejected:
     command = envelope.command
     parts = [canonical_part(part) for part in command.parts]
     if not (
-        same_target(seen, acceptance, envelope.tenant, command)
+        same_target(reader, acceptance, envelope.tenant, command)
         and same_deed(acceptance, command)
         and same_parts(acceptance, parts)
     ):
@@ -178,16 +181,16 @@ def _repeat(seen: StateReader, acceptance: Acceptance, envelope: Envelope) -> Ac
 
 
 def _seal_drafts(
-    seen: StateReader, case: DecisionContext, drafts: Sequence[Draft], source: Position, trace: str
+    reader: StateReader, context: DecisionContext, drafts: Sequence[Draft], source: Position, trace: str
 ) -> Sealed | Rejected:
     heads: dict[str, StreamHead] = {}
-    ordinal, last = seen.slot(case.slot)
+    ordinal, last = reader.slot(context.slot)
     sealed: Sealed = []
     for index, draft in enumerate(drafts):
-        head = heads.get(draft.stream) or _get_head(seen, draft.stream)
-        last = max(case.at, head.last + 1, last)
+        head = heads.get(draft.stream) or _get_head(reader, draft.stream)
+        last = max(context.at, head.last + 1, last)
         fact, record = seal(
-            draft, case, time=last, version=head.version, ordinal=ordinal + index, index=index, count=len(drafts),
+            draft, context, time=last, version=head.version, ordinal=ordinal + index, index=index, count=len(drafts),
             before=head.chain, source=source, trace=trace,
         )  # fmt: skip
         if record.value and len(record.value) > FACT_VALUE_LIMIT:
@@ -197,6 +200,6 @@ def _seal_drafts(
     return sealed
 
 
-def _get_head(seen: StateReader, name: str) -> StreamHead:
-    found = seen.stream(name)
+def _get_head(reader: StateReader, name: str) -> StreamHead:
+    found = reader.stream(name)
     return found.head if found else StreamHead(0, hash_chain.start(name), 0)

@@ -31,19 +31,19 @@ _EVOLVERS: dict[str, Callable[[StateReader, Any, Fact, Delta], Body]] = {
 }
 
 
-def evolve(seen: StateReader, fact: Fact) -> Delta:
+def evolve(reader: StateReader, fact: Fact) -> Delta:
     """Return what a fact changes in the state: slot, stream, indexes, idempotency window, and data for erasure."""
     delta = Delta({}, {}, {}, {}, {}, {}, {}, {}, {})
     kind = kind_of(fact.stream)
-    found = seen.stream(fact.stream)
+    found = reader.stream(fact.stream)
     before = None if found is None or isinstance(found.body, Ended) else found.body
-    body = _EVOLVERS[kind](seen, before, fact, delta)
+    body = _EVOLVERS[kind](reader, before, fact, delta)
     delta.streams[fact.stream] = Stream(StreamHead(fact.version + 1, fact.chain, fact.time), body)
     if isinstance(fact.payload, MemoryDeleted | owner.OwnerErased) or _is_partial_erasure(kind, fact):
         delta.erasing[fact.stream] = not isinstance(body, Ended)
-    slot = seen.slot(fact.slot)
+    slot = reader.slot(fact.slot)
     delta.slots[fact.slot] = Slot(fact.ordinal + 1, max(slot.last, fact.time))
-    remember(seen, fact, delta)
+    remember(reader, fact, delta)
     if isinstance(fact.payload, Erased):
         for gone in fact.payload.took:
             delta.written[fact.stream, gone.version] = None

@@ -101,7 +101,7 @@ def same_deed(acceptance: Acceptance, command: Command) -> bool:
     return type(command) not in _LEAVES or "" in done or done in _LEAVES[type(command)]
 
 
-def same_target(seen: StateReader, acceptance: Acceptance, tenant: str, command: Command) -> bool:
+def same_target(reader: StateReader, acceptance: Acceptance, tenant: str, command: Command) -> bool:
     """Tell whether a command has the same target as the accepted one, as far as the state still knows."""
     match command:
         case Learn():
@@ -113,10 +113,10 @@ def same_target(seen: StateReader, acceptance: Acceptance, tenant: str, command:
             first = acceptance.facts[0]
             return first.about == _WITH_SOURCE or (first.version > 0 and not first.of)
         case _:
-            return _has_same_first_fact(seen, acceptance.facts[0], tenant, command)
+            return _has_same_first_fact(reader, acceptance.facts[0], tenant, command)
 
 
-def _has_same_first_fact(seen: StateReader, first: Answered, tenant: str, command: Command) -> bool:
+def _has_same_first_fact(reader: StateReader, first: Answered, tenant: str, command: Command) -> bool:
     # A creation and an update may have equal parts; what is put under a key may have been either.
     either = isinstance(command, memory.PutMemory)
     misplaced = (
@@ -151,47 +151,49 @@ def _has_same_first_fact(seen: StateReader, first: Answered, tenant: str, comman
             | access.CreateKey()
             | access.RevokeKey()
         ):
-            return first.stream == name_singleton(tenant, "access") and first.about == access.target_mark(seen, command)
+            return first.stream == name_singleton(tenant, "access") and first.about == access.target_mark(
+                reader, command
+            )
         case _:
-            return _has_same_owner(seen, first, tenant, command)
+            return _has_same_owner(reader, first, tenant, command)
 
 
-def _has_same_owner(seen: StateReader, first: Answered, tenant: str, command: Command) -> bool:
+def _has_same_owner(reader: StateReader, first: Answered, tenant: str, command: Command) -> bool:
     if isinstance(command, Erase):
-        return _is_same_thing(seen, first, tenant, command.target)
+        return _is_same_thing(reader, first, tenant, command.target)
     if kind_of(first.stream) != _ABOUT.get(type(command)):
         return False
-    found = seen.stream(first.stream)
+    found = reader.stream(first.stream)
     if found is None or isinstance(found.body, Ended):
         return True
     body = found.body
     match command:
         case memory.PutMemory(target=whose):
-            mark = memory.key_mark(seen, tenant, whose.agent, whose.invoker, whose.key)
+            mark = memory.key_mark(reader, tenant, whose.agent, whose.invoker, whose.key)
             return isinstance(body, MemoryState) and (body.key == mark or not body.owner)
         case memory.AddMemory(target=whose) | owner.EraseOwner(target=whose):
-            mark = memory.owner_mark(seen, tenant, whose.agent, whose.invoker)
+            mark = memory.owner_mark(reader, tenant, whose.agent, whose.invoker)
             return isinstance(body, MemoryState | OwnerState) and body.owner in {mark, b""}
         case (
             message.AddMessage(target=talk) | message.AddMessages(target=talk) | message.DeleteConversation(target=talk)
         ):
-            mark = message.name_mark(seen, tenant, talk.agent, talk.invoker, talk.group)
+            mark = message.name_mark(reader, tenant, talk.agent, talk.invoker, talk.group)
             return isinstance(body, GroupState) and body.name == mark
         case space.CreateSpace(target=by):
-            return isinstance(body, SpaceState) and body.owner in {seen.mark("user", tenant, by.user), b""}
+            return isinstance(body, SpaceState) and body.owner in {reader.mark("user", tenant, by.user), b""}
         case session_commands.CreateSession(target=parent):
             return isinstance(body, SessionState) and body.space in {parent.space, ""}
         case _:
             return True
 
 
-def _is_same_thing(seen: StateReader, first: Answered, tenant: str, thing: ThingTarget) -> bool:
+def _is_same_thing(reader: StateReader, first: Answered, tenant: str, thing: ThingTarget) -> bool:
     if thing.kind == "message":
         return first.subject == message.entry(thing.id)
     name = stream(tenant, thing.kind, thing.id)
     if thing.kind == "space" and kind_of(first.stream) == "session":
         # Once a space's own facts are taken only its sessions are left to take, and nothing says whose these were.
-        found = seen.stream(name)
+        found = reader.stream(name)
         return found is not None and not (isinstance(found.body, SpaceState) and found.body.owner)
     return first.stream == name and first.subject == thing.id
 
@@ -203,38 +205,38 @@ def _name_session_stream(tenant: str, target: session_commands.SessionTarget) ->
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def remember(seen: StateReader, fact: Fact, delta: Delta) -> None:
+def remember(reader: StateReader, fact: Fact, delta: Delta) -> None:
     """Add a fact to its command's acceptance, and drop the salts and digests of the facts that it erased."""
     if not fact.actor.startswith(WORKERS):
-        about = access.credential_mark(seen, fact.payload)
+        about = access.credential_mark(reader, fact.payload)
         if isinstance(fact.payload, memory.MemoryErased | memory.MemoryDeleted) and fact.payload.with_piece:
             about = _WITH_SOURCE
         answered = Answered(
             fact.nth, fact.stream, fact.version, fact.subject, fact.time, fact.salt, fact.digest, fact.of, about,
             "" if fact.digest else fact.payload.TYPE,
         )  # fmt: skip
-        _put(seen, delta, fact.command, fact.slot, fact.ordinal - fact.nth, answered)
+        _put(reader, delta, fact.command, fact.slot, fact.ordinal - fact.nth, answered)
     if isinstance(fact.payload, Erased):
-        _forget(seen, fact, fact.payload, delta)
+        _forget(reader, fact, fact.payload, delta)
 
 
-def _forget(seen: StateReader, fact: Fact, erased: Erased, delta: Delta) -> None:
+def _forget(reader: StateReader, fact: Fact, erased: Erased, delta: Delta) -> None:
     named = {gone.version: gone for gone in erased.took}
-    for written in seen.written_versions(fact.stream, list(named)):
-        acceptance = seen.acceptance(fact.slot, written.command)
+    for written in reader.written_versions(fact.stream, list(named)):
+        acceptance = reader.acceptance(fact.slot, written.command)
         ordinal = written.ordinal - written.nth
         if acceptance is not None and acceptance.ordinal == ordinal:
             gone = Answered(written.nth, fact.stream, written.version, written.subject, written.time)
-            _put(seen, delta, written.command, fact.slot, ordinal, gone)
+            _put(reader, delta, written.command, fact.slot, ordinal, gone)
         del named[written.version]
     for took in named.values():
         if took.command is not None and took.index is not None and took.time is not None:
             gone = Answered(took.index, fact.stream, took.version, took.subject, from_text(took.time))
-            _put(seen, delta, took.command, fact.slot, took.ordinal - took.index, gone)
+            _put(reader, delta, took.command, fact.slot, took.ordinal - took.index, gone)
 
 
-def _put(seen: StateReader, delta: Delta, command: str, slot: int, ordinal: int, answered: Answered) -> None:
-    known = delta.acceptances.get((slot, command)) or seen.acceptance(slot, command)
+def _put(reader: StateReader, delta: Delta, command: str, slot: int, ordinal: int, answered: Answered) -> None:
+    known = delta.acceptances.get((slot, command)) or reader.acceptance(slot, command)
     if known is not None and known.ordinal < ordinal:
         known = None  # the id had left the window and was accepted anew
     if known is None:

@@ -47,7 +47,9 @@ class Reversal(NamedTuple):
 
 def reverse(facts: Sequence[Fact], selected: Callable[[Fact], bool]) -> Reversal:
     """Take back the `selected` ones of all facts of a memory."""
-    now, overwritten, tainted = _IntendedState(), False, False
+    now = _IntendedState()
+    overwritten = False
+    tainted = False
     writes: list[tuple[_IntendedState, _IntendedState]] = []
     versions = set()
     for fact in facts:
@@ -73,7 +75,8 @@ def reverse(facts: Sequence[Fact], selected: Callable[[Fact], bool]) -> Reversal
 
 def list_texts(facts: Sequence[Fact]) -> dict[int, str]:
     """Return the text of each version of a memory, from all its facts."""
-    meant, texts = _IntendedState(), {}
+    meant = _IntendedState()
+    texts = {}
     for fact in facts:
         meant = _apply(meant, fact.payload) or meant
         texts[fact.version + 1] = meant.text.content
@@ -101,7 +104,8 @@ def _apply(meant: _IntendedState, payload: Payload) -> _IntendedState | None:
 
 
 def _make_steps(facts: Sequence[Fact], now: _IntendedState, target: _IntendedState) -> list[SetText | SetStanding]:
-    identifier, version = facts[-1].subject, facts[-1].version + 1
+    identifier = facts[-1].subject
+    version = facts[-1].version + 1
     steps: list[SetText | SetStanding] = []
     if target.standing != "undone" and target.text != now.text:
         content, metadata, expires, original, pinned = target.text

@@ -59,7 +59,9 @@ def summarize(facts: Sequence[Fact]) -> Revision | None:
     if isinstance(facts[0].payload, MessageAdded):
         moves = _list_message_moves(facts)
         return Revision(move=moves[-1][1]) if moves else None
-    trace, move, reversions = trace_intent(facts), None, []
+    trace = trace_intent(facts)
+    move = None
+    reversions = []
     for fact, state in trace:
         undo = getattr(fact.payload, "undo", None)
         if isinstance(fact.payload, MemoryRetired | MemoryRestored):
@@ -115,7 +117,8 @@ def _plan_move(facts: Sequence[Fact], move: Move) -> Command | None:
     meant = [fact for fact, _ in trace if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
     if move.to == "withdrawn" or is_overruled(meant, move.at):
         return None
-    now, target = trace[-1][1], MemoryTarget(memory=facts[0].subject)
+    now = trace[-1][1]
+    target = MemoryTarget(memory=facts[0].subject)
     moves = [fact for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
     retired = bool(moves) and isinstance(moves[-1].payload, MemoryRetired)
     if move.undo is None and move.to in {"current", "kept"}:

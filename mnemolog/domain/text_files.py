@@ -61,7 +61,8 @@ def lines(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
 
 def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
     """Yield the text of each block, with line feeds as line ends. Raises Malformed for what is no text."""
-    decoder, held = None, ""
+    decoder = None
+    held = ""
     for block in chain(blocks, [None]):
         if decoder is None and block is not None:
             found, mark = _detect_encoding(block)

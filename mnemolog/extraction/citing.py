@@ -22,7 +22,7 @@ from mnemolog.projections.words.stop_words import is_stop_word
 from mnemolog.projections.words.terms import TEXT_BITS, normalize_text, terms
 
 _CITATIONS = 5
-_LONGEST_WORD = 16
+_MAX_WORD_CHARACTERS = 16
 _SENTENCE_END = re.compile(r"(?<=[.!?])\s+|(?<=[\u3002\uff01\uff1f\n])")
 _SUBJECT = re.compile(r"^the user('s)? ", re.IGNORECASE)
 _STATEMENTS = 200
@@ -96,5 +96,5 @@ def _find_terms(text: str, *, asked: bool = False) -> set[int]:
 def _count_shared(word: str, word_terms: set[int], line_terms: set[int]) -> int:
     """Count a word's terms that are in a line, unless they are so few that only an ending is the same."""
     shared = len(word_terms & line_terms)
-    unspaced = len(word) > _LONGEST_WORD or east_asian_width(word[0]) == "W"  # then it is many words
+    unspaced = len(word) > _MAX_WORD_CHARACTERS or east_asian_width(word[0]) == "W"  # then it is many words
     return shared if unspaced or shared >= max(min(2, len(word_terms)), len(word_terms) / 3) else 0

@@ -25,7 +25,8 @@ class ModelUnavailable(MnemologError):
 
     def __init__(self, reason: str, *, counts: bool = False, retry_after: float = 0.0) -> None:
         super().__init__(reason)
-        self.counts, self.retry_after = counts, retry_after
+        self.counts = counts
+        self.retry_after = retry_after
 
 
 class InvalidAnswer(MnemologError):

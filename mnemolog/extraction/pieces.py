@@ -73,7 +73,8 @@ def pack(items: Iterable[T], size: int, measure: Callable[[T], int]) -> Iterator
         length = measure(item)
         if piece and used + length > size:
             yield piece
-            piece, used = [], 0
+            piece = []
+            used = 0
         piece.append(item)
         used += length
     if piece:

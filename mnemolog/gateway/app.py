@@ -226,7 +226,8 @@ class _Endpoint:
         await response(scope, receive, send)
 
     async def _serve(self, request: Request) -> Response:
-        operation, gateway = self._methods["GET" if request.method == "HEAD" else request.method], self._gateway
+        operation = self._methods["GET" if request.method == "HEAD" else request.method]
+        gateway = self._gateway
         path: str = request.scope["path"]
         request.scope[ROUTE] = operation.path
         request.scope[parsing.BODY_FIELDS] = (operation.body or {}).get("properties", ())

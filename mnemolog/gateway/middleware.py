@@ -20,7 +20,7 @@ ROUTE = "mnemolog.route"
 _UNMATCHED = "unmatched"
 _QUIET = ("/health/", "/metrics")
 """Paths that are polled every few seconds. They are counted, but not traced."""
-_BROKEN = 500
+_SERVER_ERROR = 500
 
 
 class ObservedRequest(Protocol):
@@ -63,7 +63,8 @@ class MonitoringMiddleware:
         if watched.trace:
             others = [(name, value) for name, value in headers if name != b"traceparent"]
             scope["headers"] = [*others, (b"traceparent", watched.trace.encode())]
-        status, command = _BROKEN, ""
+        status = _SERVER_ERROR
+        command = ""
 
         async def send_and_record(message: Message) -> None:
             nonlocal status, command

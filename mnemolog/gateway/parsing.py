@@ -42,7 +42,7 @@ _PASTED_NAME = re.compile(r"(?:^|&)(?:user|invokerID)=(?:[^&@]+@[\w-]+\.[\w.-]+|
 """An e-mail address or phone number that nobody has encoded: its plus is no space, which would be another person."""
 BODY_FIELDS = "mnemolog.body_fields"
 """The key in the scope of a request for the fields that its route knows."""
-_READ_OFF = 16 << 20
+_DRAIN_BYTES = 16 << 20
 _PACKED = {"gzip", "x-gzip", "deflate"}
 _EITHER, _BARE = 47, -15
 """Window sizes for zlib: detect gzip or zlib headers, and no header, which some clients send as deflate."""
@@ -126,14 +126,15 @@ def _describe_too_long(limit: int) -> str:
 async def _read_body(request: Request, limit: int) -> bytes:
     """Return the body as received."""
     declared = request.headers.get("content-length", "")
-    if not (declared.isascii() and declared.isdigit() and _exceeds(declared, limit + _READ_OFF)):
-        chunks, size = bytearray(), 0
+    if not (declared.isascii() and declared.isdigit() and _exceeds(declared, limit + _DRAIN_BYTES)):
+        chunks = bytearray()
+        size = 0
         try:
             async for chunk in request.stream():
                 size += len(chunk)
                 if size <= limit:
                     chunks += chunk
-                elif size > limit + _READ_OFF:
+                elif size > limit + _DRAIN_BYTES:
                     break
         except ClientDisconnect:
             message = "the request ended before its body was complete"
@@ -242,7 +243,8 @@ def take_both(first: Shape[Model], second: Shape[Other], document: Any, *at: str
 
 def take_each(shape: Shape[Model], items: Sequence[Any], *at: str | int) -> tuple[Model, ...]:
     """Return the models in a list. Raises Problem with the mistakes in all of its items."""
-    taken, entries = [], []
+    taken = []
+    entries = []
     for index, item in enumerate(items):
         found = _validate_shape(shape, item, *at, index)
         if isinstance(found, list):

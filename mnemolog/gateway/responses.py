@@ -81,7 +81,8 @@ def render_error(problem: ServiceError, path: str, headers: Mapping[str, str]) -
     """Return a problem as a response in the form that the path's clients expect."""
     extra: Mapping[str, Any] = problem.to_problem() if speaks_native(path) else {}
     if isinstance(problem, Problem):
-        headers, extra = {**headers, **problem.headers}, {**problem.extra, **extra}
+        headers = {**headers, **problem.headers}
+        extra = {**problem.extra, **extra}
     if problem.retry_after is not None:
         headers = {**headers, "retry-after": str(problem.retry_after)}
     return error_response(

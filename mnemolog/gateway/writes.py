@@ -21,8 +21,8 @@ POSITION = "mnemolog-position"
 IDEMPOTENCY = "idempotency-key"
 _TOKEN = re.compile(r"([0-9]{1,4})/([0-9]{1,18}):([0-9]{1,18})")
 _MAX_TOKENS = 16
-_FIRST_LOOK = 0.005
-_LOOK = 0.1
+_FIRST_POLL_SECONDS = 0.005
+_POLL_SECONDS = 0.1
 
 
 def write_headers(ctx: Context) -> dict[str, str]:
@@ -51,11 +51,11 @@ async def honour_positions(call: Call) -> None:
 
 
 async def _reach(gateway: Gateway, slot: int, position: Position, deadline: float, wait: float) -> None:
-    pause = _FIRST_LOOK
+    pause = _FIRST_POLL_SECONDS
     while not await gateway.services.health.has_reached(position, slot):
         left = deadline - asyncio.get_running_loop().time()
         if left <= 0:
             detail = f"the views have not come to this position within {wait:g} s; read again later, or without it"
             raise Problem(Failure.AWAY, detail)
         await asyncio.sleep(min(pause, left))
-        pause = min(2 * pause, _LOOK)
+        pause = min(2 * pause, _POLL_SECONDS)

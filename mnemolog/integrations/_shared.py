@@ -82,14 +82,16 @@ async def iter_entries(
     memory: AsyncMemory, user: str, agent: str, where: Mapping[str, Any] | None = None
 ) -> AsyncIterator[Entry]:
     """Yield memories, oldest first. Pages grow, as most callers want only a few."""
-    after, limit = None, 16
+    after = None
+    limit = 16
     while True:
         page = await memory.list(user=user, agent=agent, where=where, limit=limit, after=after)
         for entry in page:
             yield entry
         if page.next is None:
             return
-        after, limit = page.next, min(8 * limit, 1_000)
+        after = page.next
+        limit = min(8 * limit, 1_000)
 
 
 async def remove_entry(memory: AsyncMemory, entry: Entry, *, retire: bool) -> None:

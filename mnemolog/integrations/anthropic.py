@@ -56,7 +56,9 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         super().__init__(cache_control=cache_control)
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
-        self._user, self._agent, self._retire = user, agent, retire
+        self._user = user
+        self._agent = agent
+        self._retire = retire
         self._seen: dict[str | None, int] = {}
         """By path, a hash of the text that Claude last viewed or wrote."""
 
@@ -95,7 +97,8 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
     async def str_replace(self, command: Any) -> str:
         """Replace a text that occurs once in a file."""
         path, file = await self._open_for_edit(command.path)
-        old, new = command.old_str, command.new_str or ""
+        old = command.old_str
+        new = command.new_str or ""
         text = _get_text(file)
         places = [found.start() for found in islice(re.finditer(re.escape(old), text), _MAX_OCCURRENCES)]
         if not places:
@@ -141,7 +144,8 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
 
     async def rename(self, command: Any) -> str:
         """Change the path of a file, or of all files of a directory."""
-        old, new = _parse_path(command.old_path), _parse_path(command.new_path)
+        old = _parse_path(command.old_path)
+        new = _parse_path(command.new_path)
         files = await self._find_files(old)
         if _ROOT in {old, new} or f"{new}/".startswith(f"{old}/"):
             message = f"{old} cannot become {new}"
@@ -175,7 +179,8 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             raise _make_missing_path_error(path)
         sizes: dict[str, int] = {path: 0}
         for file in files:
-            size, parts = len(_get_text(file).encode()), str(file.key)[len(path) + 1 :].split("/")
+            size = len(_get_text(file).encode())
+            parts = str(file.key)[len(path) + 1 :].split("/")
             sizes[path] += size
             for depth in range(1, min(len(parts), _DEEP) + 1):
                 name = "/".join([path, *parts[:depth]]) + ("/" if depth < len(parts) else "")

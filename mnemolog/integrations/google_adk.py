@@ -62,7 +62,8 @@ class MnemologMemoryService(BaseMemoryService):
         """
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
-        self._agent, self._retire = agent, retire
+        self._agent = agent
+        self._retire = retire
         self._chats = chats
 
     async def add_session_to_memory(self, session: Session) -> None:
@@ -176,7 +177,8 @@ def _drop_rewound(events: Sequence[Event]) -> list[Event]:
     first: dict[str, int] = {}
     for number, event in enumerate(events):
         first.setdefault(event.invocation_id, number)
-    live, number = [], len(events) - 1
+    live = []
+    number = len(events) - 1
     while number >= 0:
         back = events[number].actions.rewind_before_invocation_id
         if back is None:

@@ -200,7 +200,8 @@ def _split_batches(messages: list[Item]) -> Iterator[list[Item]]:
         size = measure_json(message)
         if batch and (size > room or len(batch) == MOST_AT_ONCE):
             yield batch
-            batch, room = [], _REQUEST_BYTES
+            batch = []
+            room = _REQUEST_BYTES
         batch.append(message)
         room -= size
     if batch:

@@ -62,11 +62,16 @@ class MnemologMemoryStore(MemoryStore):
             message = "name must not be empty"
             raise Invalid(message)
         _check_limit(max_search_results)
-        self.name, self.description, self.max_search_results = name, description, max_search_results
-        self.writable, self.extraction = writable, extraction
+        self.name = name
+        self.description = description
+        self.max_search_results = max_search_results
+        self.writable = writable
+        self.extraction = extraction
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
-        self._user, self._agent, self._retire = user, agent, retire
+        self._user = user
+        self._agent = agent
+        self._retire = retire
         self._chats = chats
 
     async def search(self, query: str, options: SearchOptions | None = None) -> list[MemoryEntry]:
@@ -98,7 +103,8 @@ class MnemologMemoryStore(MemoryStore):
         if not content.strip():
             message = "content must not be empty"
             raise Invalid(message)
-        content, metadata = repair_text(content), metadata and to_json_values(metadata)
+        content = repair_text(content)
+        metadata = metadata and to_json_values(metadata)
         for spelling in dict.fromkeys([content, content.strip()]):  # earlier releases did not strip
             key = f"strands/{hashlib.sha256(spelling.encode()).hexdigest()}"
             if entry := await find_by_key(self._memory, self._user, self._agent, key):

@@ -42,9 +42,12 @@ class Backend:
 
 def build_services(backend: Backend) -> Services:
     """Return the use cases on a backend."""
-    deployment, store, partitions = backend.deployment, backend.store, backend.deployment.partitions
+    deployment = backend.deployment
+    store = backend.store
+    partitions = backend.deployment.partitions
     queries = StoreQueries(store, partitions)
-    bus, settings = CommandBus(backend.propose, secrets.token_bytes), backend.settings
+    bus = CommandBus(backend.propose, secrets.token_bytes)
+    settings = backend.settings
     learner = None
     if backend.settings.extract_url:
         from mnemolog.runtime.extraction.loop import build_learner

@@ -24,7 +24,7 @@ from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 if TYPE_CHECKING:
     from mnemolog.producers.signing import Signer
 
-_SEED = 32
+_SEED_BYTES = 32
 _HOUR = 3_600 * SECOND
 _REMEMBERED = 4_096
 NO_AUTHORITY = (
@@ -75,7 +75,8 @@ class Signatory:
 
     def headers(self, headers: Mapping[str, str], value: bytes) -> dict[str, str]:
         """Return the headers that sign a command with these headers and this value; none if it need not be signed."""
-        tenant, actor = headers["tenant"], headers["actor"]
+        tenant = headers["tenant"]
+        actor = headers["actor"]
         if not self._rules.must_sign(tenant):
             return {}
         at = self._clock()
@@ -103,7 +104,7 @@ class Signatory:
 
         if not self._rules.must_sign(tenant):
             return None
-        seed = secrets.token_bytes(_SEED)
+        seed = secrets.token_bytes(_SEED_BYTES)
         public = SigningKey(seed).public
 
         def grant(_: object = None) -> str:
@@ -114,10 +115,10 @@ class Signatory:
 
     def _get_own_key(self) -> SigningKey:
         if self._own is None:
-            self._own = SigningKey(secrets.token_bytes(_SEED))
+            self._own = SigningKey(secrets.token_bytes(_SEED_BYTES))
         return self._own
 
 
 def new_seed() -> str:
     """Return a random seed for a new key, as hex."""
-    return secrets.token_bytes(_SEED).hex()
+    return secrets.token_bytes(_SEED_BYTES).hex()

@@ -38,7 +38,8 @@ def build_app(  # noqa: PLR0913 -- what only a server has
     integrity: ReadIntegrity | None = None,
 ) -> ASGIApp:
     """Return the app with all routes."""
-    settings, store = backend.settings, backend.store
+    settings = backend.settings
+    store = backend.store
     partitions = backend.deployment.partitions
     http = gateway_settings(settings, token_key)
     if settings.no_auth and settings.runtime == "embedded":

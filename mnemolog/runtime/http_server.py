@@ -62,7 +62,7 @@ class Heads(HttpToolsProtocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as the parser has it
         """Start waiting for the first request."""
         super().connection_made(transport)
-        self._wait(_KEEP_ALIVE)
+        self._wait(_KEEP_ALIVE_SECONDS)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Stop waiting."""
@@ -133,10 +133,10 @@ class Heads(HttpToolsProtocol):
 
 
 _BACKLOG = 2_048
-_TICK = 1.0
-_LOOK = 0.05
+_TICK_SECONDS = 1.0
+_POLL_SECONDS = 0.05
 _FORWARDED, _THIS_MACHINE = b"x-forwarded-", "127.0.0.1,::1"
-_KEEP_ALIVE = 300
+_KEEP_ALIVE_SECONDS = 300
 """Seconds that an idle connection stays open. SDKs report an error if it closes while they send a request."""
 
 
@@ -179,7 +179,7 @@ class QuietServer(uvicorn.Server):
         self._woken = asyncio.get_running_loop(), woken
         while not await self.on_tick(0):
             with suppress(TimeoutError):
-                async with asyncio.timeout(_TICK):
+                async with asyncio.timeout(_TICK_SECONDS):
                     await woken.wait()
 
 
@@ -195,7 +195,7 @@ def http_server(app: ASGIApp) -> uvicorn.Server:
             access_log=False,
             lifespan="off",
             server_header=False,
-            timeout_keep_alive=_KEEP_ALIVE,
+            timeout_keep_alive=_KEEP_ALIVE_SECONDS,
             timeout_graceful_shutdown=3,
         )
     )
@@ -219,7 +219,7 @@ def allow_origins(app: ASGIApp, settings: Settings) -> ASGIApp:
         allow_methods=["*"],
         allow_headers=["*"],
         expose_headers=["*"],
-        max_age=_KEEP_ALIVE,
+        max_age=_KEEP_ALIVE_SECONDS,
     )
 
 
@@ -281,7 +281,7 @@ def announce_search_ready(trouble: Callable[[], Mapping[str, str]]) -> Iterator[
 
     def look() -> None:
         while trouble():
-            if ending.wait(_LOOK):
+            if ending.wait(_POLL_SECONDS):
                 return
         with suppress(OSError, ValueError):  # the reader of the output has ended
             sys.stdout.write(f"search is ready, after {time.monotonic() - began:.1f} s\n")

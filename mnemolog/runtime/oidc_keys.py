@@ -29,8 +29,8 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import tls
 
 _log = logging.getLogger(__name__)
-_LIFETIME = 300.0
-_AWAY = 3_600.0
+_LIFETIME_SECONDS = 300.0
+_OUTAGE_SECONDS = 3_600.0
 """Seconds for which keys are accepted while the issuer is unavailable."""
 
 Fetch = Callable[[], Awaitable[Mapping[str, Any]]]
@@ -40,9 +40,14 @@ Fetch = Callable[[], Awaitable[Mapping[str, Any]]]
 class IssuerKeys:
     """The port `Keys`. Use it in one event loop only."""
 
-    def __init__(self, fetch: Fetch, *, pause: float, lifetime: float = _LIFETIME, away: float = _AWAY) -> None:
+    def __init__(
+        self, fetch: Fetch, *, pause: float, lifetime: float = _LIFETIME_SECONDS, away: float = _OUTAGE_SECONDS
+    ) -> None:
         """Does not fetch anything yet."""
-        self._fetch, self._pause, self._lifetime, self._away = fetch, pause, lifetime, away
+        self._fetch = fetch
+        self._pause = pause
+        self._lifetime = lifetime
+        self._away = away
         self._known: dict[str | None, jwt.PyJWK] | None = None
         self._tried = float("-inf")
         self._fetched = float("-inf")

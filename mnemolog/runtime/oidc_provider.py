@@ -25,8 +25,8 @@ from mnemolog.runtime.settings.settings import Settings
 
 _log = logging.getLogger(__name__)
 _SECONDS = 5.0
-_LARGEST = 1 << 20
-_LIFETIME = 300.0
+_MAX_BODY_BYTES = 1 << 20
+_LIFETIME_SECONDS = 300.0
 _REFUSED = {400, 401, 403}
 
 
@@ -36,7 +36,8 @@ class IssuerProvider:
     def __init__(self, settings: Settings, context: ssl.SSLContext) -> None:
         """Does not fetch anything yet."""
         self.client = settings.oidc_client
-        self._settings, self._context = settings, context
+        self._settings = settings
+        self._context = context
         self._described: Mapping[str, Any] | None = None
         self._fetched = self._tried = float("-inf")
         self._fetching = asyncio.Lock()
@@ -56,7 +57,8 @@ class IssuerProvider:
     async def redeem(self, form: Mapping[str, str]) -> Mapping[str, Any]:
         """Return the tokens for a code, or the issuer's `error`. Raises Unavailable."""
         described = await self._fetch_description()
-        headers, secret = {"accept": "application/json"}, self._settings.oidc_client_secret
+        headers = {"accept": "application/json"}
+        secret = self._settings.oidc_client_secret
         form = {**form, "client_id": self.client}
         if secret and "client_secret_post" in described.get("token_endpoint_auth_methods_supported", ()):
             form |= {"client_secret": secret}
@@ -73,7 +75,7 @@ class IssuerProvider:
     async def _fetch_description(self) -> Mapping[str, Any]:
         async with self._fetching:
             now = time.monotonic()
-            if self._described is not None and now - self._fetched < _LIFETIME:
+            if self._described is not None and now - self._fetched < _LIFETIME_SECONDS:
                 return self._described
             if now - self._tried < self._settings.oidc_pause:
                 raise Unavailable
@@ -125,7 +127,7 @@ async def fetch_json(
             if not (response.is_success or (form and response.status_code in _REFUSED)):
                 message = f"{url}: HTTP Error {response.status_code}"
                 raise OSError(message)
-            found = json.loads(await http_client.read_body(response, _LARGEST))
+            found = json.loads(await http_client.read_body(response, _MAX_BODY_BYTES))
     except TimeoutError:
         message = f"{url}: the issuer's answer does not come to an end"
         raise TimeoutError(message) from None

@@ -24,7 +24,8 @@ def operator_context(tenant: str) -> Context:
 
 def envelope_of(tenant: str, command: Command) -> Envelope:
     """Return the envelope of an operator's command. Raises ServiceError if its target cannot exist."""
-    ctx, factory = operator_context(tenant), EnvelopeFactory(secrets.token_bytes)
+    ctx = operator_context(tenant)
+    factory = EnvelopeFactory(secrets.token_bytes)
     return factory.make_envelope(ctx, factory.make_id(ctx), command)
 
 

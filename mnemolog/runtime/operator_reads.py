@@ -36,7 +36,8 @@ async def record_reads(settings: Settings, found: Mapping[str, int] | None, scop
     """
     if settings.usage == "off":
         return
-    at, scope = now(), scope or UsageScope()
+    at = now()
+    scope = scope or UsageScope()
     try:
         found = dict.fromkeys(await _list_tenants(settings), 0) if found is None else found
         records = [
@@ -56,7 +57,8 @@ async def _write(settings: Settings, records: Sequence[UsageRecord]) -> None:
 
 async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -> None:
     """Give the records to the folder's holder, which is its only writer, or take the lock for a moment."""
-    lock, guest = SequencingLock(require_folder(settings)), Guest(settings.data, None)
+    lock = SequencingLock(require_folder(settings))
+    guest = Guest(settings.data, None)
     since = time.monotonic()
     try:
         while not lock.acquire():

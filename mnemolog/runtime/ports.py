@@ -109,7 +109,8 @@ async def progress(log: Log, views: Store, partitions: int) -> Sequence[Partitio
     """Return how far the views are behind the log."""
     found = []
     for partition in range(partitions):
-        end, stored = await log.end(partition), await views.checkpoint(partition)
+        end = await log.end(partition)
+        stored = await views.checkpoint(partition)
         at = stored.offset if stored else None
         found.append(PartitionProgress(partition=partition, end=end, checkpoint=at, behind=max(end - (at or 0), 0)))
     return found

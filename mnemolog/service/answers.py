@@ -22,7 +22,7 @@ from mnemolog.service.paging import ROWS_AT_ONCE, read_page
 from mnemolog.service.recall_models import AnswerQuery, GivenItem, GivenRecord, Status
 from mnemolog.service.use_case import UseCases, use_case
 
-_LONGEST_QUERY = 5_000
+_MAX_QUERY_CHARACTERS = 5_000
 _TEXT_BYTES = 8 << 20
 _TRUNCATED_LENGTH = 500
 
@@ -33,7 +33,8 @@ class Answers(UseCases):
     @use_case()
     async def page(self, ctx: Context, request: AnswerQuery) -> MessagePage:
         """List the messages whose writers were given a memory or a message, oldest first."""
-        queries, noun = self.ports.queries, "memory"
+        queries = self.ports.queries
+        noun = "memory"
         identifier = normalize_id(request.id, noun)
         source = await queries.memory(ctx.tenant, identifier) or await queries.message(ctx.tenant, identifier)
         if source is None or not ctx.principal.sees(source["invoker"]):
@@ -50,7 +51,8 @@ class Answers(UseCases):
         if "given" in answer:
             items = await self._resolve_all(ctx, [(one["id"], one["version"]) for one in answer["given"]])
             return GivenRecord(source="recorded", query=None, items=items)
-        query, items = await self._find_question(ctx.tenant, answer), []
+        query = await self._find_question(ctx.tenant, answer)
+        items = []
         if query:
             as_of = to_text(answer.get("said", answer["created"]))
             search = SearchRequest(query=query, user=answer["invoker"], agent=answer["agent"], as_of=as_of)
@@ -62,7 +64,8 @@ class Answers(UseCases):
 
     async def _resolve_all(self, ctx: Context, given: Sequence[tuple[str, int]]) -> list[GivenItem]:
         """Return every item, so that no reader needs pages. Texts beyond the limit are truncated."""
-        items, room = [], _TEXT_BYTES
+        items = []
+        room = _TEXT_BYTES
         for identifier, version in given:
             item = await self._resolve(ctx, identifier, version)
             texts = {name: text for name in ("text", "current_text") if (text := getattr(item, name)) is not None}
@@ -114,11 +117,12 @@ class Answers(UseCases):
     async def _find_question(self, tenant: str, answer: MessageRow) -> str | None:
         """Return the text of the person's last message before an answer."""
         wanted = Filter(agent=answer["agent"], invoker=answer["invoker"], group=answer["group"], role="USER")
-        question, after = None, None
+        question = None
+        after = None
         while rows := await self.ports.queries.messages(tenant, wanted, 0, ROWS_AT_ONCE, after):
             for row in rows:
                 if row["number"] >= answer["number"]:
                     return question
-                question = keep_ends(row["content"], _LONGEST_QUERY)
+                question = keep_ends(row["content"], _MAX_QUERY_CHARACTERS)
             after = PageEnd(rows[-1]["created"], rows[-1]["id"])
         return question

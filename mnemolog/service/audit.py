@@ -129,7 +129,8 @@ class Audit(UseCases):
     async def overview(self, ctx: Context, request: NoArguments) -> Overview:
         """Show the server's state, the amount of the tenant's data, and what the next sweep will delete."""
         del request
-        health, queries = Health(self.ports), self.ports.queries
+        health = Health(self.ports)
+        queries = self.ports.queries
         faults = await health.find_faults()
         checks = [
             _make_check("log", faults.get("log"), "writes and reads are answered"),

@@ -85,7 +85,8 @@ class CommandBus(EnvelopeFactory):
 
     async def send_steps(self, ctx: Context, commands: Sequence[Command]) -> list[Accepted | Rejected]:
         """Send any number of commands that are safe to repeat by themselves: under new ids, a few at a time."""
-        results, unkeyed = list[Accepted | Rejected](), Context(ctx.principal)
+        results = list[Accepted | Rejected]()
+        unkeyed = Context(ctx.principal)
         for start in range(0, len(commands), _STEPS_AT_ONCE):
             some = commands[start : start + _STEPS_AT_ONCE]
             results += await self.send_envelopes(ctx, [self.make_envelope(ctx, self.make_id(unkeyed), c) for c in some])

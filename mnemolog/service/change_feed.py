@@ -43,8 +43,8 @@ from mnemolog.service.newest_first import (
 _STRETCH = 256
 _VERSIONS = 200
 """If a memory has more versions, its changes are reported without the earlier values."""
-_LOOK = 0.25
-_FRESH = 1.0
+_POLL_SECONDS = 0.25
+_FRESH_SECONDS = 1.0
 """How long results of a check may be used, in seconds, before it is checked again what is hidden."""
 _Owner = tuple[str | None, str | None]
 _NOBODY: _Owner = (None, None)
@@ -113,7 +113,7 @@ class LogChanges:
                         found = await self._select_readable(partition, some, wanted, erasures=True)
                         entries = await _render_entries(log, [one.item for one in found])
                         for one, entry in zip(found, entries, strict=True):
-                            if time.monotonic() - looked > _FRESH:
+                            if time.monotonic() - looked > _FRESH_SECONDS:
                                 break  # the reader was slow, and something may have been hidden since: check again
                             at[partition], idle = one.offset + 1, False
                             yield FeedItem(cursor(at), entry)
@@ -123,7 +123,7 @@ class LogChanges:
                     yield FeedItem(cursor(at), None)
                     if not live:
                         return
-                    await asyncio.sleep(_LOOK)
+                    await asyncio.sleep(_POLL_SECONDS)
 
     async def _read_on(
         self, log: Facts, partition: int, tenant: str, start: int, end: int
@@ -171,7 +171,9 @@ class LogChanges:
 
 def _list_row_keys(fact: Fact) -> Sequence[str]:
     """Return the keys of the rows that show whether a fact's content can be read."""
-    kind, tenant, identifier = kind_of(fact.stream), fact.tenant, own_id(fact.stream)
+    kind = kind_of(fact.stream)
+    tenant = fact.tenant
+    identifier = own_id(fact.stream)
     entry = fact.subject.partition("/")[2]
     if fact.payload.TYPE.endswith("-deleted.v1"):
         return (keys.hidden_key(tenant, "event" if entry else kind, identifier, entry),)

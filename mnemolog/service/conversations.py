@@ -68,7 +68,8 @@ class Conversations(UseCases):
     @use_case()
     async def messages(self, ctx: Context, request: MessageQuery) -> MessagePage:
         """List the messages of a conversation in order: the last ones, or page by page."""
-        wanted, read = _make_filter(_make_target(ctx, request)), self.ports.queries.messages
+        wanted = _make_filter(_make_target(ctx, request))
+        read = self.ports.queries.messages
         if request.last is None:
             rows, cursor = await read_page(read, ctx.tenant, wanted, request.limit, request.after)
             rows = [row for row in rows if request.withdrawn or not row.get("withdrawn")]
@@ -76,7 +77,8 @@ class Conversations(UseCases):
             detail = "cannot be given with `after` or `limit`: it is a page of its own"
             raise invalid_argument(detail, "last")
         else:
-            rows, cursor = await self._read_last(ctx.tenant, wanted, request.last, withdrawn=request.withdrawn), None
+            rows = await self._read_last(ctx.tenant, wanted, request.last, withdrawn=request.withdrawn)
+            cursor = None
         self.ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
         return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
 

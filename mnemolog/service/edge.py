@@ -28,7 +28,9 @@ class Edges:
     """Compares edges with the views."""
 
     def __init__(self, bus: CommandBus, store: Store, partitions: int) -> None:
-        self._bus, self._store, self._partitions = bus, store, partitions
+        self._bus = bus
+        self._store = store
+        self._partitions = partitions
 
     async def take(self, command_ends: CommandEnds) -> list[int]:
         """Return the present edge, as packed positions."""

@@ -38,8 +38,8 @@ from mnemolog.service.person_erasure import NOBODY
 from mnemolog.service.use_case import UseCases, use_case
 
 _PLURALS = {"memory": "memories", "message": "messages", "session": "sessions", "space": "spaces"}
-_AT_ONCE = 20
-_POLL = 0.05
+_OWNERS_AT_ONCE = 20
+_POLL_SECONDS = 0.05
 _PROBE_EVERY = 20
 _QUIET_LOOKS = 40
 """A wait that ends within so many looks is not worth a report."""
@@ -133,7 +133,8 @@ class Erasures(UseCases):
                 return await self._erase_tenant(ctx, time.monotonic() + seconds)
             case "owner":
                 owner = Owner(agent=request.agent or "", invoker=request.invoker or "")
-                names, ends = {"user": owner.invoker, "agent": owner.agent}, self.ports.command_ends
+                names = {"user": owner.invoker, "agent": owner.agent}
+                ends = self.ports.command_ends
                 result = await self.ports.people.send_erasure(ctx, ends, EraseOwner(target=owner), "owner", **names)
                 return Erasure(kind="owner", id=result if isinstance(result, str) else own_id(result.facts[0].stream))
             case kind:
@@ -144,7 +145,8 @@ class Erasures(UseCases):
 
     async def find_taken_along(self, tenant: str, request: ErasureRequest) -> set[str]:
         """Return the ids of the memories that go with a thing: those learned from it, or replaced by it."""
-        queries, provenance = self.ports.queries, self.ports.provenance
+        queries = self.ports.queries
+        provenance = self.ports.provenance
         if request.kind == "message" and (message := await queries.message(tenant, request.id or "")):
             return {row["id"] for row in await provenance.find_learned(tenant, message)}
         if request.kind == "memory" and (memory := await queries.memory(tenant, request.id or "")):
@@ -171,7 +173,7 @@ class Erasures(UseCases):
                 ctx.on_progress("hidden and being erased", len(waiting), 0)
             if look % _PROBE_EVERY == 0:  # or this would wait for ever if nobody erases
                 await self.ports.people.edges.probe(ctx, [slot_in(min(waiting.values()))])
-            await asyncio.sleep(_POLL)
+            await asyncio.sleep(_POLL_SECONDS)
             waiting = {key: one for key, one in waiting.items() if await finder.read_row(one, key)}
 
     async def _count_tenant(self, tenant: str) -> _Preview:
@@ -230,11 +232,12 @@ class Erasures(UseCases):
         if await people.edges.wait_briefly(extent.edge) and await people.edges.wait(ctx, extent.edge):
             return report(reason="lag")
         await people.holds.extend(ctx.tenant)
-        held, left = await people.holds.find_records(ctx.tenant), Records()
+        held = await people.holds.find_records(ctx.tenant)
+        left = Records()
         deleted = await people.finder.find_deleted(ctx.tenant)
         counts["hidden_before"] = len(await people.finder.find_erasing(ctx.tenant))
         worked = False
-        async for part in people.finder.find_tenant(ctx.tenant, before_edge(extent), _AT_ONCE):
+        async for part in people.finder.find_tenant(ctx.tenant, before_edge(extent), _OWNERS_AT_ONCE):
             left.merge(_take_held(part, held))
             if part and time.monotonic() > deadline and worked:
                 return report(reason="time")
@@ -281,9 +284,9 @@ def _check_request(ctx: Context, request: ErasureRequest) -> None:
         ctx.principal.resolve_user(request.invoker)
 
 
-def _take_held(part: Records, held: dict[str, Records]) -> Records:
+def _take_held(part: Records, under_hold: dict[str, Records]) -> Records:
     """Remove from a part what holds keep, and return that. No command is sent only to be refused."""
-    kept = select_held(part, held)
+    kept = select_held(part, under_hold)
     part.owners = {owner: below for owner, below in part.owners.items() if owner not in kept.owners}
     part.sessions = {session: space for session, space in part.sessions.items() if session not in kept.sessions}
     part.spaces -= kept.spaces
@@ -294,9 +297,9 @@ def _anonymize_record(record: UsageRecord) -> UsageRecord:
     return replace(record, scope=UsageScope(), queries=())
 
 
-async def _anonymize_usage(tenant: str, held: Sequence[str], usage: Usage) -> int:
+async def _anonymize_usage(tenant: str, holders: Sequence[str], usage: Usage) -> int:
     """Keep who read how much, but not of whom or what was searched; return how many records had that.
 
     So whoever may erase a tenant cannot erase the traces of reading it.
     """
-    return await usage.redact(_anonymize_record, UsageFilter(tenant, spared=frozenset(held)))
+    return await usage.redact(_anonymize_record, UsageFilter(tenant, spared=frozenset(holders)))

@@ -68,11 +68,10 @@ class ErasurePlanner:
 
     async def add_about(self, identifier: str) -> None:
         """Add a message, or a memory with its copies and sources; then their echoes. Raises ServiceError."""
-        identifier, queries = normalize_id(identifier, _NOUN), self._ports.queries
-        memory, message = (
-            await queries.memory(self._tenant, identifier),
-            await queries.message(self._tenant, identifier),
-        )
+        identifier = normalize_id(identifier, _NOUN)
+        queries = self._ports.queries
+        memory = await queries.memory(self._tenant, identifier)
+        message = await queries.message(self._tenant, identifier)
         named = memory or message
         if named is None or named["invoker"] != self._user or self._agent not in {None, named["agent"]}:
             raise not_found_error(_NOUN)
@@ -158,7 +157,8 @@ class ErasurePlanner:
         words = find_telling_words(memory["content"]) - find_telling_words(self._user)
         if "conversation" not in memory or not words:
             return []
-        conversation, sources = Filter(memory["agent"], self._user, memory["conversation"]), []
+        conversation = Filter(memory["agent"], self._user, memory["conversation"])
+        sources = []
         async for row in iterate_rows(self._ports.queries.messages, self._tenant, conversation):
             await asyncio.sleep(0)
             if 2 * len(words & find_telling_words(row["content"])) >= len(words):

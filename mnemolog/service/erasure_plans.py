@@ -39,7 +39,8 @@ class ErasurePlans(UseCases):
     @use_case(erases=True)
     async def apply(self, ctx: Context, request: PlannedErasure) -> ErasedItems:
         """Erase the items of a plan. Messages go first, so that nothing more is learned from them."""
-        user, provenance = ctx.principal.require_user(request.user), self.ports.provenance
+        user = ctx.principal.require_user(request.user)
+        provenance = self.ports.provenance
         if await self.ports.people.holds.find(ctx.tenant, user):
             raise rejection_error(is_held())
         ids = dict.fromkeys(identifier.lower() for identifier in request.ids)

@@ -22,7 +22,8 @@ class Holds:
 
     def __init__(self, bus: CommandBus, store: Store, partitions: int) -> None:
         self._bus = bus
-        self._people, self._finder = StorePeople(store, partitions), RecordFinder(store, partitions)
+        self._people = StorePeople(store, partitions)
+        self._finder = RecordFinder(store, partitions)
 
     async def find(self, tenant: str | None = None, user: str | None = None) -> Sequence[Note]:
         """Return the holds of all tenants, of one, or of a person."""
@@ -73,25 +74,25 @@ class Holds:
             await self.place(Context(Principal(whose, ACTOR)), user, reason)
 
 
-def name_holders(held: dict[str, Records], left: Records) -> list[str]:
+def name_holders(under_hold: dict[str, Records], left: Records) -> list[str]:
     """Return the people whose holds keep these records."""
     users = {user for _, user in left.owners}
     sessions = {*left.sessions, *(event.session for event in left.events)}
     return [
         user
-        for user, records in held.items()
+        for user, records in under_hold.items()
         if user in users
         or records.sessions.keys() & sessions
         or left.spaces & {*records.spaces, *records.sessions.values()}
     ]
 
 
-def select_held(records: Records, held: dict[str, Records]) -> Records:
+def select_held(records: Records, under_hold: dict[str, Records]) -> Records:
     """Return those of the records that the holds of these people keep."""
-    sessions = {session for theirs in held.values() for session in theirs.sessions}
-    spaces = {space for theirs in held.values() for space in (*theirs.spaces, *theirs.sessions.values())}
+    sessions = {session for theirs in under_hold.values() for session in theirs.sessions}
+    spaces = {space for theirs in under_hold.values() for space in (*theirs.spaces, *theirs.sessions.values())}
     return Records(
-        owners={owner: below for owner, below in records.owners.items() if owner[1] in held},
+        owners={owner: below for owner, below in records.owners.items() if owner[1] in under_hold},
         spaces=records.spaces & spaces,
         sessions={session: space for session, space in records.sessions.items() if session in sessions},
         events=[event for event in records.events if event.session in sessions],

@@ -42,7 +42,10 @@ class IdleLearning:
         tags: Container[str | None] = (None,),
     ) -> None:
         self._tags = tags
-        self._learner, self._provenance, self._clock, self._idle = learner, provenance, clock, int(idle * SECOND)
+        self._learner = learner
+        self._provenance = provenance
+        self._clock = clock
+        self._idle = int(idle * SECOND)
         self._backoffs: dict[int, Backoff] = {}  # by hash, so that no erased name stays here
         self._cursors: dict[int, Place | None] = {}
 
@@ -79,7 +82,8 @@ class IdleLearning:
         newest = await self._learner.queries.latest_messages(talk.tenant, Filter(talk.agent, talk.user, talk.name), 1)
         if not newest or newest[0]["created"] > before:
             return
-        ctx, after = Context(Principal(talk.tenant, ACTOR)), None
+        ctx = Context(Principal(talk.tenant, ACTOR))
+        after = None
         target = Conversation(agent=talk.agent, invoker=talk.user, group=talk.name)
         for _ in range(_PIECES):
             learned = await self._learner.learn_piece(

@@ -142,7 +142,8 @@ class Memories(UseCases):
         facts = (await self.ports.audits.history(AuditQuestion(ctx.tenant, stream=row["id"])))["entries"]
         self.ports.record_usage(ctx, "audit", len(facts), agent=row["agent"], invoker=row["invoker"], stream=row["id"])
         fields: Json = {"text": ""}
-        retired, items = None, []
+        retired = None
+        items = []
         for fact in facts:
             changes = [one | {"field": _PUBLIC_NAMES.get(one["field"], one["field"])} for one in fact["changes"]]
             fields |= {change["field"]: change.get("after") for change in changes}
@@ -256,7 +257,8 @@ def _make_question(request: SearchRequest) -> SearchQuestion:
     if request.mode == "words" and request.threshold is not None:
         detail = "is a least similarity, which a search by words alone does not know: leave one of them"
         raise invalid_argument(detail, "threshold")
-    where, strict = parse_where(request.where), request.strict is not False
+    where = parse_where(request.where)
+    strict = request.strict is not False
     return SearchQuestion(request.query, request.mode, where, request.threshold, request.limit, strict=strict)
 
 

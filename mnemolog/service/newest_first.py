@@ -1,6 +1,7 @@
 """Read a tenant's facts backwards, through all partitions at once, ordered by time.
 
-A page ends after `_MOST` records, even if it has found little. Its cursor contains the place in each partition.
+A page ends after `_MAX_PAGE_RECORDS` records, even if it has found little. Its cursor contains the place in each
+partition.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values import fact_lists
 from mnemolog.domain.values.records import FactRecord
 
-_LONGEST, _MOST = 2_048, 20_000
+_MAX_READ_RECORDS, _MAX_PAGE_RECORDS = 2_048, 20_000
 """Number of records: at most in one read, and for one page."""
 _CURSOR = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})*")
 _T = TypeVar("_T")
@@ -71,7 +72,9 @@ async def newest_first(
     parts = [_ReverseReader(log, store, tenant, partition, at, take, first) for partition, at in enumerate(places)]
     found: list[AtOffset[_T]] = []
     while len(found) < limit:
-        while (unknown := [part for part in parts if part.unknown]) and sum(part.looked for part in parts) < _MOST:
+        while (unknown := [part for part in parts if part.unknown]) and sum(
+            part.looked for part in parts
+        ) < _MAX_PAGE_RECORDS:
             await min(unknown, key=lambda part: part.looked).read()
         if any(part.unknown for part in parts):
             break  # other partitions must be read to find the next item
@@ -88,8 +91,13 @@ class _ReverseReader(Generic[_T]):
     def __init__(
         self, log: Facts, store: Store, tenant: str, partition: int, at: int, take: Take[_T], size: int
     ) -> None:
-        self._log, self._partition, self._at, self._take = log, partition, at, take
-        self._store, self._list, self._size = store, fact_lists.of_tenant(tenant), size
+        self._log = log
+        self._partition = partition
+        self._at = at
+        self._take = take
+        self._store = store
+        self._list = fact_lists.of_tenant(tenant)
+        self._size = size
         self.looked = 0
         self.found: deque[AtOffset[_T]] = deque()
 
@@ -113,4 +121,4 @@ class _ReverseReader(Generic[_T]):
             unread = [offset for offset in unread if offset > page[-1].offset]
         self.looked += len(offsets)
         self._at = offsets[0] if len(offsets) == self._size else 0
-        self._size = min(2 * self._size, _LONGEST)
+        self._size = min(2 * self._size, _MAX_READ_RECORDS)

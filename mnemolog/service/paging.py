@@ -54,7 +54,8 @@ async def read_page(
 ) -> tuple[list[Row], str | None]:
     """Return the rows of a page, and the cursor of the next one if there are more."""
     rows: list[Row] = []
-    after, size = parse_cursor(cursor), 0
+    after = parse_cursor(cursor)
+    size = 0
     while True:
         count = min(limit + 1 - len(rows), ROWS_AT_ONCE)
         found = await read(tenant, wanted, 0, count, after)

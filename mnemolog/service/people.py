@@ -52,7 +52,9 @@ class People(UseCases):
     @use_case()
     async def page(self, ctx: Context, request: PeopleQuery) -> PeoplePage:
         """List the people about whom something is stored, by name."""
-        views, after, prefix = self.ports.people.views, request.after or "", request.prefix or ""
+        views = self.ports.people.views
+        after = request.after or ""
+        prefix = request.prefix or ""
         if (user := ctx.principal.user) is not None:
             own = await views.person(ctx.tenant, user)
             found = [own.summarize()] if own.known and user > after and user.startswith(prefix) else []
@@ -89,7 +91,8 @@ class People(UseCases):
     @use_case("program")
     async def preview(self, ctx: Context, request: PersonRef) -> PersonPreview:
         """Count what the erasure of a person concerns now."""
-        people, user = self.ports.people, request.user
+        people = self.ports.people
+        user = request.user
         ctx.principal.require_access(user, _NOUN)
         records = await people.finder.find_person(ctx.tenant, user)
         similar, _ = await self._find_similar(ctx, user)
@@ -115,7 +118,8 @@ class People(UseCases):
     @use_case("program", erases=True)
     async def erase(self, ctx: Context, request: PersonRef) -> PersonErased:
         """Erase all that was acknowledged about a person before this call. A repeat returns the first erasure."""
-        people, user = self.ports.people, request.user
+        people = self.ports.people
+        user = request.user
         ctx.principal.require_access(user, _NOUN)
         if not user.strip() or len(user) > NAME_LIMIT:
             raise _make_unknown_person_error([])
@@ -140,7 +144,8 @@ class People(UseCases):
     @use_case("admin")
     async def hold(self, ctx: Context, request: NewHold) -> Held:
         """Protect a person's data from deletion."""
-        people, user = self.ports.people, request.user
+        people = self.ports.people
+        user = request.user
         if ctx.principal.user not in {None, user} or not await people.finder.find_person(ctx.tenant, user):
             raise _make_unknown_person_error([])
         await people.holds.place(ctx, user, request.reason)

@@ -64,8 +64,10 @@ class ErasablePeople:
     """The erasures of people in a deployment."""
 
     def __init__(self, bus: CommandBus, store: Store, partitions: int = 1, inbox: Inbox | None = None) -> None:
-        self.views, self.finder = StorePeople(store, partitions), RecordFinder(store, partitions)
-        self.edges, self.holds = Edges(bus, store, partitions), Holds(bus, store, partitions)
+        self.views = StorePeople(store, partitions)
+        self.finder = RecordFinder(store, partitions)
+        self.edges = Edges(bus, store, partitions)
+        self.holds = Holds(bus, store, partitions)
         self.backlogs = Backlogs(inbox, self.edges, self.finder, partitions)
         self._bus = bus
         self._inbox = inbox
@@ -81,7 +83,8 @@ class ErasablePeople:
             found: dict[str, Any] = {"counts": records.count()}
             if backlog is None:  # A backlog may bring data to any slot.
                 found["slots"] = sorted(records.find_slots(ctx.tenant))
-            extent, things = Extent(**dump_given(extent) | found), _shorten(records.list_things(ctx.tenant))
+            extent = Extent(**dump_given(extent) | found)
+            things = _shorten(records.list_things(ctx.tenant))
         part = Things(things=things, extent=extent, **nonempty(backlog=backlog))
         command = ErasePerson(target=PersonTarget(user=user), parts=(part,))
         envelope = self._bus.make_envelope(ctx, extent.request or self._bus.make_id(ctx), command)
@@ -260,7 +263,8 @@ class ErasablePeople:
 
 def _shorten(things: Iterable[str]) -> list[str]:
     """Return as many as fit into a fact. A receipt finds the others by their slots."""
-    listed, room = list[str](), FACT_VALUE_LIMIT * 3 // 4
+    listed = list[str]()
+    room = FACT_VALUE_LIMIT * 3 // 4
     for thing in things:
         room -= len(ascii(thing)) + 1
         if room < 0 or len(listed) == THINGS:

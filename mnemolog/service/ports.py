@@ -93,7 +93,8 @@ class Ports:
             scope = UsageScope(agent, invoker, stream)
             if ctx.usage is not None and not found:
                 # A short-lived program may be checking an erasure that no running process remembers.
-                scope, query = UsageScope(), None
+                scope = UsageScope()
+                query = None
             self.recorder.record_read(ctx.tenant, ctx.principal.actor, action, scope, found, query, mode=ctx.usage)
 
     async def use_usage_log(self, work: Callable[[Usage], Awaitable[_T]]) -> _T:

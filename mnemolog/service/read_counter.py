@@ -21,7 +21,7 @@ from mnemolog.domain.ports.usage import HOUR, Action, LastUse, UsageFilter, Usag
 from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.times import SECOND
 
-_MOST = 10_000
+_MAX_RECORDS = 10_000
 _QUERIES = 20
 _LOOKS = 16
 """How many of the oldest records are checked to find one that can be dropped."""
@@ -56,7 +56,7 @@ class Recorder:
         *,
         counts: bool = True,
         queries: bool = False,
-        most: int = _MOST,
+        most: int = _MAX_RECORDS,
         told_of_erasures: bool = True,
     ) -> None:
         """`clock` is in µs, `entropy` returns random bytes, `queries` keeps query texts, `most` limits the records.
@@ -97,8 +97,10 @@ class Recorder:
         if mode == "off":
             return
         if not found and hash((tenant, scope.invoker)) in self._erased:
-            scope, query = UsageScope(), None
-        at, which = self._clock(), (tenant, actor, action, scope)
+            scope = UsageScope()
+            query = None
+        at = self._clock()
+        which = (tenant, actor, action, scope)
         with self._lock:
             rolling = self._rolling.get(which)
             if rolling is None or rolling.record.first // HOUR != at // HOUR:

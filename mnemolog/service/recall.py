@@ -36,9 +36,9 @@ from mnemolog.service.recall_models import (
 from mnemolog.service.recall_times import resolve_now, resolve_range
 from mnemolog.service.use_case import UseCases, use_case
 
-_LINE_TOKENS, _FEWEST, _MOST = 20, 10, 100
+_LINE_TOKENS, _MIN_CANDIDATES, _MAX_CANDIDATES = 20, 10, 100
 """For a context, a candidate of each kind is read for every so many tokens of the budget, within these limits."""
-_LONGEST_QUERY = 10_000
+_MAX_QUERY_CHARACTERS = 10_000
 _EARLIER_MESSAGES = 50
 """How far back a follow-up looks for its request."""
 _DEVIATIONS = 8
@@ -56,7 +56,7 @@ class Recall(UseCases):
         scope = Scope(ctx.tenant, request.agent, ctx.principal.require_user(request.user))
         now = resolve_now(request.now, self.ports.clock())
         since, until = resolve_range(request.since, request.until, now.tzinfo)
-        query = keep_ends(request.query, _LONGEST_QUERY)
+        query = keep_ends(request.query, _MAX_QUERY_CHARACTERS)
         question = MessageQuestion(
             query, request.limit, request.conversation, since, until, request.prefer_user, now=now
         )
@@ -72,11 +72,11 @@ class Recall(UseCases):
         scopes = [Scope(ctx.tenant, agent, user) for agent in dict.fromkeys([request.agent, *request.also])]
         now = resolve_now(request.now, self.ports.clock())
         since, until = resolve_range(request.since, request.until, now.tzinfo)
-        query = keep_ends(strip_machinery(request.query), _LONGEST_QUERY)
+        query = keep_ends(strip_machinery(request.query), _MAX_QUERY_CHARACTERS)
         searched = await self._choose_query(scopes[0], query, request)
         question = MessageQuestion(
             searched or "",
-            limit=min(max(request.budget // _LINE_TOKENS, _FEWEST), _MOST),
+            limit=min(max(request.budget // _LINE_TOKENS, _MIN_CANDIDATES), _MAX_CANDIDATES),
             since=since,
             until=until,
             prefer_user=request.prefer_user,

@@ -40,7 +40,7 @@ ACTOR = "operator/extraction"
 """Not a worker's: the log remembers its commands, so one that was sent twice is answered as the first time."""
 _log = logging.getLogger(__name__)
 _AGENT = "assistant"
-_PAGE = 100
+_PAGE_EXTRACTIONS = 100
 
 _Versions = dict[str, tuple[str, int]]
 """By key, the id and version of each memory that an earlier try has written."""
@@ -114,7 +114,7 @@ class SessionLearning:
 
     async def _find_due(self, partition: int) -> Sequence[DueExtraction]:
         waiting: list[DueExtraction] = []
-        while page := await self._due.extractions(partition, len(waiting), _PAGE):
+        while page := await self._due.extractions(partition, len(waiting), _PAGE_EXTRACTIONS):
             waiting += page
         return waiting
 
@@ -206,10 +206,10 @@ class SessionLearning:
     async def _read_events(self, session: _Session) -> Sequence[EventRow]:
         events: list[EventRow] = []
         while True:
-            wanted = EventFilter(skip=len(events), limit=_PAGE)
+            wanted = EventFilter(skip=len(events), limit=_PAGE_EXTRACTIONS)
             page = await self._queries.events(session.scope.tenant, session.row["id"], wanted)
             events += page.items
-            if len(page.items) < _PAGE:
+            if len(page.items) < _PAGE_EXTRACTIONS:
                 return events
 
     async def _require(self, session: _Session, command: Command) -> Accepted:

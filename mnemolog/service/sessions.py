@@ -124,7 +124,8 @@ class Sessions(UseCases):
         if accepted.repeated:
             return await self._read_events_again(ctx, ref, accepted)
         rows_after = await self.ports.queries.event_rows(ctx.tenant, ref.session, sequences)
-        times, rows = dict(_list_written_events(accepted)), []
+        times = dict(_list_written_events(accepted))
+        rows = []
         for change, before, after in zip(changes, rows_before, rows_after, strict=True):
             time = times[change.sequence_id]
             base = after if after is not None and after["created"] == time else before or after

@@ -6,7 +6,7 @@ import difflib
 import re
 from collections.abc import Sequence
 
-_LONGEST = 40
+_MAX_NAME_CHARACTERS = 40
 _SYNONYMS = (
     {"user", "userid", "username", "uid", "person", "personid", "owner", "invoker", "invokerid"},
     {"agent", "agentid", "agentname", "assistant", "assistantid"},
@@ -24,12 +24,13 @@ _SYNONYMS = (
 
 def normalize_name(name: str) -> str:
     """Return a name without case, separators and what follows a dot or bracket: `User-ID` and `user_id[]` are one."""
-    return re.sub(r"[.\[].*|[\W_]", "", name[:_LONGEST].lower())
+    return re.sub(r"[.\[].*|[\W_]", "", name[:_MAX_NAME_CHARACTERS].lower())
 
 
 def guess_name(name: str, known: Sequence[str]) -> str | None:
     """Return the known name of which `name` is another spelling, a synonym or a typo."""
-    plain, by_plain = normalize_name(name), {normalize_name(one): one for one in known}
+    plain = normalize_name(name)
+    by_plain = {normalize_name(one): one for one in known}
     if plain in by_plain:
         return by_plain[plain]
     synonyms = [one for group in _SYNONYMS if plain in group for one in by_plain if one in group]

@@ -47,7 +47,8 @@ class Undos(UseCases):
             is_last = steps is planner.echo_steps or not (planner.message_steps or planner.echo_steps)
             if await self._send(ctx, planner.id, steps) and is_last:
                 return await self._report(ctx, request, planner)
-            earlier, planner = planner, Planner(self.ports, ctx, planner.id)
+            earlier = planner
+            planner = Planner(self.ports, ctx, planner.id)
             await planner.plan(await select(self.ports, ctx.tenant, request))
             lost = planner.conflicts.keys() - earlier.conflicts.keys()
             planner.changes = {
@@ -62,7 +63,8 @@ class Undos(UseCases):
         if user is None and request.of is None and "auditor" not in ctx.principal.rights:
             raise ServiceError(Failure.FORBIDDEN, "name a user; an undo for everybody also needs the right `auditor`")
         selection = await select(self.ports, ctx.tenant, request.model_copy(update={"user": user}))
-        newest, period = selection.find_newest(), selection.period
+        newest = selection.find_newest()
+        period = selection.period
         if newest is None and request.of is not None:
             raise ServiceError(Reason.NOT_FOUND, "there is no undo with this id, or all that it changed is erased")
         until = min(newest or max(self.ports.clock(), period.start), period.stop - 1)
@@ -88,7 +90,8 @@ class Undos(UseCases):
             for parts in _split_commands(things)
         ]
         # No idempotency key: a repeated call has other steps, and each step names its version.
-        ctx, accepted = replace(ctx, idempotency_key=None), True
+        ctx = replace(ctx, idempotency_key=None)
+        accepted = True
         for start in range(0, len(commands), _COMMANDS_AT_ONCE):
             results = await self.ports.bus.send_many(ctx, commands[start : start + _COMMANDS_AT_ONCE])
             accepted &= not any(isinstance(result, Rejected) for result in results)
@@ -125,7 +128,8 @@ def _split_commands(things: Sequence[Sequence[Step]]) -> Iterator[tuple[Step, ..
     for steps in things:
         if len(parts) + len(steps) > BATCH_LIMIT or size > COMMAND_LIMIT // 2:
             yield tuple(parts)
-            parts, size = [], 0
+            parts = []
+            size = 0
         parts += steps
         size += sum(len(canonical_part(step)) for step in steps)
     yield tuple(parts)

@@ -45,7 +45,8 @@ async def find_other_echoes(ports: Ports, ctx: Context, selection: Selection) ->
         if (row["text_version"] or row.get("retired") == "undone") and ctx.principal.sees(row["invoker"])
     }
     for identifier, facts in (await ports.audits.read_memories(ctx.tenant, changed)).items():
-        row, texts = changed[identifier], list_texts(facts)
+        row = changed[identifier]
+        texts = list_texts(facts)
         undone = {texts.get(fact.version) for fact in facts if getattr(fact.payload, "undo", None)}
         undone -= set() if row.get("retired") == "undone" else {row["content"]}
         await finder.add_memory(identifier, {version: text for version, text in texts.items() if text in undone})
@@ -59,7 +60,8 @@ def _list_taken_texts(selection: Selection, identifier: str) -> dict[int, str]:
     That is one which the memory had before, and every text of a reversal, which only brings things back.
     """
     facts = selection.facts[identifier]
-    versions, texts = reverse(facts, selection.covers).versions, list_texts(facts)
+    versions = reverse(facts, selection.covers).versions
+    texts = list_texts(facts)
     earlier = {text for version, text in texts.items() if version < min(versions, default=0)}
     return {
         version: "" if selection.request.of or texts[version] in earlier else texts[version] for version in versions

@@ -80,7 +80,8 @@ class Planner:
             self.changes[row["id"]] = UndoChange(**describe_row(row), action="reinstate" if withdrawn else "withdraw")
 
     def _plan_answer(self, answer: Answer, *, keep: bool) -> None:
-        row, echo = answer.row, bool(answer.repeats)
+        row = answer.row
+        echo = bool(answer.repeats)
         given = [item["id"] for item in row.get("given", ()) if item["id"] in answer.given]
         self.answers.append(UndoAnswer(**describe_row(row), created=to_text(row["created"]), given=given, echo=echo))
         if echo and not keep and not row.get("withdrawn"):
@@ -124,7 +125,8 @@ class Planner:
         rows = {row["id"]: row for row in await self._ports.provenance.find_lineage(self._tenant, member)}
         states = {one: self._states.get(one) or _read_state(row) for one, row in rows.items()}
         for draft in lineage.settle(states):
-            row, after = rows[draft.subject], apply_change(states[draft.subject], draft.payload)
+            row = rows[draft.subject]
+            after = apply_change(states[draft.subject], draft.payload)
             if row["id"] in self.changes or bool(after.retired) != bool(row.get("retired")):
                 change = self.changes.get(row["id"]) or UndoChange(**describe_row(row), action="update")
                 self.changes[row["id"]] = self._describe_change(row, after, change)

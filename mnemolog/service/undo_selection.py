@@ -41,7 +41,8 @@ class Selection:
 
     def covers(self, fact: Fact) -> bool:
         """Tell whether a fact of a memory is to be taken back. Those of an undo are only if it is named."""
-        payload, request = fact.payload, self.request
+        payload = fact.payload
+        request = self.request
         if getattr(payload, "undo", None) != request.of:
             return False
         if isinstance(payload, MemoryAdded) and payload.learned and payload.learned.piece in self.pieces:
@@ -93,7 +94,9 @@ async def select(ports: Ports, tenant: str, request: UndoRequest) -> Selection:
 async def _find_in_conversation(
     ports: Ports, tenant: str, found: Selection, name: str
 ) -> tuple[Sequence[MemoryRow], Sequence[MessageRow]]:
-    user, agent, period = found.request.user, found.request.agent, found.period
+    user = found.request.user
+    agent = found.request.agent
+    period = found.period
     rows = await ports.queries.messages(tenant, Filter(agent, user, name), 0, UNDO_LIMIT + 1, PageEnd(period.start, ""))
     messages = [row for row in rows if row["created"] in period]
     named = await ports.provenance.find_written_in(tenant, name, user, agent)
@@ -118,7 +121,8 @@ def _is_owned(request: UndoRequest, row: MemoryRow | MessageRow) -> bool:
 def _parse_period(request: UndoRequest) -> range:
     if request.of is not None:
         return range(_FOREVER)
-    since, end = max(0, from_text(request.since)) if request.since else 0, _FOREVER
+    since = max(0, from_text(request.since)) if request.since else 0
+    end = _FOREVER
     if request.until is not None:
         end = from_text(request.until) + (1 if ":" in request.until else DAY)  # a day counts to its end
     if end <= since:

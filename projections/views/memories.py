@@ -32,7 +32,8 @@ _CURRENT, _RETIRED = keys.prefix("memories"), keys.prefix("retired")
 
 def view(fact: Fact) -> Sequence[Op]:
     """Return what a fact of a memory's stream changes."""
-    identifier, tenant = own_id(fact.stream), fact.tenant
+    identifier = own_id(fact.stream)
+    tenant = fact.tenant
     key = keys.memory(tenant, identifier)
     match fact.payload:
         case MemoryAdded(agent=agent, invoker=invoker) as added:

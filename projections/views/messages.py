@@ -28,7 +28,8 @@ UNDATED = 1 << 62
 
 def view(fact: Fact) -> Sequence[Op]:
     """Return what a fact of a message group's stream changes."""
-    tenant, identifier = fact.tenant, message_of(fact.subject)
+    tenant = fact.tenant
+    identifier = message_of(fact.subject)
     key = keys.message(tenant, identifier)
     match fact.payload:
         case MessageAdded() as added:

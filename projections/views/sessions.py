@@ -90,7 +90,8 @@ def _rank_by_due(key: str, kind: str, due: int) -> Op:
 
 def view(fact: Fact) -> Sequence[Op]:
     """Return what a fact of a session's stream changes."""
-    identifier, tenant = own_id(fact.stream), fact.tenant
+    identifier = own_id(fact.stream)
+    tenant = fact.tenant
     key = keys.session(tenant, identifier)
     match fact.payload:
         case SessionCreated() as created:

@@ -58,7 +58,8 @@ class Assignment:
         self._share = Share()
         self._caught_up: frozenset[int] = frozenset()
         self._leaving = False
-        self._leave_heard, self._handed_over = asyncio.Event(), asyncio.Event()
+        self._leave_heard = asyncio.Event()
+        self._handed_over = asyncio.Event()
         self._membership = Membership(cluster, topic, self._group, self._report, self._settled.clear, self.take_over)
         self._membership.positions = positions
 

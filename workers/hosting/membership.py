@@ -28,11 +28,11 @@ from mnemolog.workers.log.kafka_cluster import Cluster, let_go, with_timeout
 
 _log = logging.getLogger(__name__)
 HEARTBEAT = 1.5
-_JOIN_MARGIN = 4.0
+_JOIN_MARGIN_SECONDS = 4.0
 """Seconds that the coordinator may take beyond a session: it answers once all others have joined or timed out."""
-_POLL = 5.0
-_HANGING = 120.0
-_PATIENCE = 40.0
+_POLL_SECONDS = 5.0
+_HANGING_SECONDS = 120.0
+_PATIENCE_SECONDS = 40.0
 _WAITING = "waits for its share of the partitions"
 _COMMIT_SECONDS = 2.0
 
@@ -111,7 +111,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         self._topic = cluster.topic(topic)
         self._group = group
         self._assignor = Assignor(self._topic, report)
-        self._on_rebalance, self._on_share = on_rebalance, on_share
+        self._on_rebalance = on_rebalance
+        self._on_share = on_share
         self._led = 0.0
         self._committed: dict[TopicPartition, int] = {}
         self.positions: Positions = dict
@@ -162,7 +163,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         polling = asyncio.create_task(self._poll())
         committing = asyncio.create_task(self._commit_positions())
         try:
-            while not (await asyncio.wait([polling], timeout=_POLL))[0]:
+            while not (await asyncio.wait([polling], timeout=_POLL_SECONDS))[0]:
                 self._check_coordinator()
             await polling
         finally:
@@ -177,7 +178,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
             await self._consumer.getmany()  # raises the group's errors
             alive.clear()
             self._home.call_soon_threadsafe(self._call, alive.set)
-            await asyncio.sleep(_POLL)
+            await asyncio.sleep(_POLL_SECONDS)
             await alive.wait()
 
     async def _commit_positions(self) -> None:
@@ -197,10 +198,12 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         """Notice that nobody coordinates the group, and say it once."""
         now = time.monotonic()
         if getattr(self._consumer._coordinator, "coordinator_id", None) is not None:  # noqa: SLF001 -- nothing else tells
-            self._led, self.waiting = now, _WAITING
-        elif now - self._led > _PATIENCE and self.waiting == _WAITING:
+            self._led = now
+            self.waiting = _WAITING
+        elif now - self._led > _PATIENCE_SECONDS and self.waiting == _WAITING:
             self.waiting = (
-                f"{_WAITING}: Kafka has named no coordinator of the group {self._group} for {_PATIENCE:.0f} s. Does"
+                f"{_WAITING}: Kafka has named no coordinator of the group {self._group} for"
+                f" {_PATIENCE_SECONDS:.0f} s. Does"
                 " the topic __consumer_offsets exist, with a leader for each partition? On fewer than three brokers it"
                 " needs offsets.topic.replication.factor to be lowered"
             )
@@ -215,8 +218,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
             partition_assignment_strategy=[self._assignor],
             session_timeout_ms=self._cluster.session * 1_000,
             heartbeat_interval_ms=round(HEARTBEAT * 1_000),
-            max_poll_interval_ms=round(_HANGING * 1_000),
-            consumer_timeout_ms=round(_POLL * 1_000),
+            max_poll_interval_ms=round(_HANGING_SECONDS * 1_000),
+            consumer_timeout_ms=round(_POLL_SECONDS * 1_000),
             **self._cluster.options,
         )
-        return with_timeout(consumer, round((self._cluster.session + _JOIN_MARGIN) * 1_000))
+        return with_timeout(consumer, round((self._cluster.session + _JOIN_MARGIN_SECONDS) * 1_000))

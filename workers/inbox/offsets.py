@@ -17,7 +17,7 @@ from mnemolog.workers.log.kafka_expiry import fetch_ranges
 
 GROUP = "inbox"
 """It has no members, so that a commit never fails because the routers' own group is rebalancing."""
-_PAUSE = 0.05
+_PAUSE_SECONDS = 0.05
 
 
 async def has_inbox(cluster: Cluster) -> bool:
@@ -56,7 +56,7 @@ async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]
             waiting = {number: offsets for number, offsets in waiting.items() if offsets}
             if not waiting or asyncio.get_running_loop().time() > deadline:
                 break
-            await asyncio.sleep(_PAUSE)
+            await asyncio.sleep(_PAUSE_SECONDS)
     return waiting
 
 

@@ -34,10 +34,10 @@ from mnemolog.workers.log.kafka_reader import Reader
 from mnemolog.workers.log.kafka_records import ProducedRecord, command_of, encode_dead_letter, headers_of
 
 _log = logging.getLogger(__name__)
-_BATCH = 200
+_BATCH_RECORDS = 200
 _CLOCK_SKEW = 10_000
 """Milliseconds by which the clocks of routers and brokers may differ."""
-_RECOMMIT = 10.0
+_RECOMMIT_SECONDS = 10.0
 """Seconds after which an idle router commits again: Kafka forgets old offsets, and a frozen router may set one back."""
 
 
@@ -74,8 +74,10 @@ class Router:
         """`encode` signs where the rules require it; `offsets` only asks for offsets and commits them."""
         self._cluster = cluster
         self._at = TopicPartition(cluster.topic(INBOX), partition)
-        self._rules, self._encode = rules, encode
-        self._offsets, self._producer = offsets, producer
+        self._rules = rules
+        self._encode = encode
+        self._offsets = offsets
+        self._producer = producer
         self._reader = Reader(cluster, INBOX, partition)
         self._forwarded: set[tuple[int, str]] = set()
         """Offset and command id of what an earlier router has forwarded beyond its last commit."""
@@ -103,13 +105,13 @@ class Router:
 
     async def step(self) -> Sequence[CommandRecord]:
         """Forward the next batch and return its records; wait a little if there are none."""
-        fetched = await self._reader.read(self.position, _BATCH, self._end)
+        fetched = await self._reader.read(self.position, _BATCH_RECORDS, self._end)
         records = [command_of(record) for record in fetched]
         following = records[-1].offset + 1 if records else max(self.position, self._end)  # passes markers
         if (records[0].offset if records else following) > self.position:
             await self._report_loss()
         await self._forward(records)
-        if following > self.position or time.monotonic() - self._committed > _RECOMMIT:
+        if following > self.position or time.monotonic() - self._committed > _RECOMMIT_SECONDS:
             await self._commit(following)
         if not records:
             self._end = (await self._offsets.end_offsets([self._at]))[self._at]
@@ -171,7 +173,7 @@ class Router:
             offset = starts[at].offset if starts[at] else end
             reader = Reader(self._cluster, COMMANDS, at.partition)
             try:
-                while offset < end and (page := await reader.read(offset, _BATCH, end)):
+                while offset < end and (page := await reader.read(offset, _BATCH_RECORDS, end)):
                     offset = page[-1].offset + 1
                     for command in map(command_of, page):
                         origin = parse_origin(command)

@@ -40,8 +40,8 @@ from mnemolog.workers.log.kafka_transaction import Writer
 
 USED = frozenset({COMMANDS, FACTS, OUTCOMES})
 """The topics needed to write commands and read their outcomes."""
-_MARKERS = 30.0
-_MARKER_PAUSE = 0.001
+_MARKER_WAIT_SECONDS = 30.0
+_MARKER_PAUSE_SECONDS = 0.001
 """Seconds to wait for the markers of an own transaction, and between two checks."""
 _NOTED_STRAYS = 1_000
 _LETTERS_AT_ONCE = 2_000
@@ -152,7 +152,7 @@ class KafkaLog:
         that, Kafka has lost records: Unavailable.
         """
         at = TopicPartition(self._cluster.topic(FACTS), partition)
-        deadline = time.monotonic() + _MARKERS
+        deadline = time.monotonic() + _MARKER_WAIT_SECONDS
         while True:
             try:
                 end = int((await (await self._get_consumer()).end_offsets([at]))[at])
@@ -165,7 +165,7 @@ class KafkaLog:
             if time.monotonic() > deadline:
                 message = f"{at.topic} partition {partition} ends at offset {end}, but had reached {known}"
                 raise Unavailable(message)
-            await asyncio.sleep(_MARKER_PAUSE)
+            await asyncio.sleep(_MARKER_PAUSE_SECONDS)
 
     async def outcomes(self, partition: int, start: int, limit: int) -> Sequence[tuple[int, OutcomeRecord]]:
         """Return at most `limit` outcomes from offset `start` on, with offsets; wait a little if there are none."""

@@ -16,12 +16,12 @@ from aiokafka.errors import KafkaError
 from mnemolog.domain.values.topics import LARGEST_REQUEST
 from mnemolog.workers.log.kafka_patches import patch_aiokafka
 
-_PATIENCE = 5.0
+_PATIENCE_SECONDS = 5.0
 """Seconds that closing a client may take. Without a limit, it would wait for an unreachable broker."""
 FETCH_BYTES = 1 << 20
-_LOOK = 200
+_POLL_MS = 200
 """Milliseconds after which a consumer looks by itself for what to fetch; it is also woken."""
-_ANSWER = 5_000
+_REQUEST_TIMEOUT_MS = 5_000
 """Milliseconds that a broker may take for an answer, longer than any wait that we ask it for.
 
 Then the client closes the connection and looks for the new leader. All requests can be repeated. With the client's own
@@ -97,7 +97,7 @@ class Cluster:
                 auto_offset_reset="none",
                 isolation_level=isolation,
                 fetch_max_wait_ms=self.fetch_wait,
-                consumer_timeout_ms=max(self.fetch_wait, _LOOK),
+                consumer_timeout_ms=max(self.fetch_wait, _POLL_MS),
                 max_partition_fetch_bytes=FETCH_BYTES,
                 **self.options,
             )
@@ -138,8 +138,8 @@ _found: dict[str, ClusterMetadata] = {}
 
 
 def with_timeout(client: _AnyClient, answer: int | None = None) -> _AnyClient:
-    """Limit how long this client waits for one broker, in milliseconds; the default is `_ANSWER`."""
-    _get_inner_client(client)._request_timeout_ms = answer or _ANSWER  # noqa: SLF001 -- the public setting also ends whole calls
+    """Limit how long this client waits for one broker, in milliseconds; the default is `_REQUEST_TIMEOUT_MS`."""
+    _get_inner_client(client)._request_timeout_ms = answer or _REQUEST_TIMEOUT_MS  # noqa: SLF001 -- the public setting also ends whole calls
     return client
 
 
@@ -162,7 +162,7 @@ async def let_go(act: Callable[[], Awaitable[object]]) -> None:
     """
     closing = asyncio.create_task(_ignore_errors(act))
     try:
-        await asyncio.wait([closing], timeout=_PATIENCE)
+        await asyncio.wait([closing], timeout=_PATIENCE_SECONDS)
     finally:
         if not closing.done():
             closing.cancel()
@@ -180,7 +180,7 @@ async def _cut_off(producer: AIOKafkaProducer) -> None:
     producer._message_accumulator.fail_all(KafkaError("given up"))  # noqa: SLF001 -- the client does the same on an error
     for close in (producer._sender.close, producer.client.close):  # noqa: SLF001 -- stop() does this only after sending everything
         with contextlib.suppress(Exception, asyncio.CancelledError):
-            async with asyncio.timeout(_PATIENCE):
+            async with asyncio.timeout(_PATIENCE_SECONDS):
                 await close()
 
 

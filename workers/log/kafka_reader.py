@@ -29,16 +29,16 @@ from mnemolog.domain.values.records import is_full_page, page_of
 from mnemolog.workers.log.kafka_cluster import FETCH_BYTES, Cluster, let_go
 from mnemolog.workers.log.kafka_records import FetchedRecord
 
-_MARKER, _MARKER_LOOK = 0.5, 0.02
+_MARKER_WAIT_SECONDS, _MARKER_POLL_SECONDS = 0.5, 0.02
 """Seconds in which a marker should follow its records, and between looks for it."""
-_SILENCE = 30.0
+_SILENCE_SECONDS = 30.0
 """Seconds that a read waits for an answer of the broker."""
 _RECORD_BYTES = 2_100
 """What is fetched at first for each record that a read asks for."""
-_FRESH = 5.0
+_FRESH_SECONDS = 5.0
 """Seconds for which fetched records are used again: the broker may have deleted them since."""
-_LARGE_PAGE = 32 << 10
-_BETWEEN_TURNS = 0.001
+_LARGE_PAGE_BYTES = 32 << 10
+_BETWEEN_TURNS_SECONDS = 0.001
 _turns: WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakValueDictionary()
 
 
@@ -58,7 +58,8 @@ class Reader:
         self._fetched_at = 0.0
         self._start = self._next = -1
         """Where the previous read began and ended."""
-        self._unmarked, self._known_end = False, 0
+        self._unmarked = False
+        self._known_end = 0
         """Whether the previous read returned records, and which end its caller knew of."""
 
     async def read(self, start: int, limit: int, known_end: int = 0) -> Sequence[FetchedRecord]:
@@ -78,9 +79,9 @@ class Reader:
             except KafkaError as error:
                 message = f"{self._at.topic} partition {self._at.partition} cannot be read: {error!r}"
                 raise Unavailable(message) from error
-        if sum(len(record.value or b"") for record in page) > _LARGE_PAGE:
+        if sum(len(record.value or b"") for record in page) > _LARGE_PAGE_BYTES:
             async with _turns.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
-                await asyncio.sleep(_BETWEEN_TURNS)
+                await asyncio.sleep(_BETWEEN_TURNS_SECONDS)
         return page
 
     async def close(self) -> None:
@@ -102,25 +103,28 @@ class Reader:
         records = self._fetched[bisect_left(self._fetched, start, key=lambda record: record.offset) :]
         # Whoever repeats a read wants to know what the broker has now.
         consecutive = start == self._next or (start > self._start and is_full_page(records, limit))
-        if not consecutive or (records and begun - self._fetched_at > _FRESH):
+        if not consecutive or (records and begun - self._fetched_at > _FRESH_SECONDS):
             records = []
             consumer.seek(self._at, start)
         self._fetched, self._start, self._next = [], start, -1  # unless this read ends well
         reused = bool(records)  # they may reach the end: then there is nothing to wait for
         size = limit * _RECORD_BYTES
         before = consumer.last_poll_timestamp(self._at)
-        marker, self._known_end = self._unmarked or known_end > self._known_end, known_end
+        marker = self._unmarked or known_end > self._known_end
+        self._known_end = known_end
         while not is_full_page(records, limit):
-            near = marker and time.monotonic() - begun < _MARKER
-            wait = round(min(self._cluster.poll, _MARKER_LOOK if near else _SILENCE) * 1_000)
+            near = marker and time.monotonic() - begun < _MARKER_WAIT_SECONDS
+            wait = round(min(self._cluster.poll, _MARKER_POLL_SECONDS if near else _SILENCE_SECONDS) * 1_000)
             consumer._fetcher._max_partition_fetch_bytes = min(size, FETCH_BYTES)  # noqa: SLF001 -- it has no setter
             consumer.resume(self._at)
             found = await consumer.getmany(self._at, timeout_ms=0 if reused else wait)
-            reused, size = False, min(2 * size, FETCH_BYTES)
+            reused = False
+            size = min(2 * size, FETCH_BYTES)
             if found:
                 records += filter(self._admit, found[self._at]) if self._admit else found[self._at]
                 self._fetched_at = time.monotonic()
-            waited, position = time.monotonic() - begun, await consumer.position(self._at)
+            waited = time.monotonic() - begun
+            position = await consumer.position(self._at)
             answered = waited >= self._cluster.poll and consumer.last_poll_timestamp(self._at) != before
             if records or answered or (near and position > start):
                 end = max(known_end, consumer.last_stable_offset(self._at) or 0)
@@ -129,8 +133,10 @@ class Reader:
                     break
             if found:
                 begun = time.monotonic()
-            elif waited > _SILENCE:
-                message = f"{self._at.topic} partition {self._at.partition} has not answered for {_SILENCE:.0f} s"
+            elif waited > _SILENCE_SECONDS:
+                message = (
+                    f"{self._at.topic} partition {self._at.partition} has not answered for {_SILENCE_SECONDS:.0f} s"
+                )
                 raise Unavailable(message)
         if not consecutive or limit * _RECORD_BYTES < FETCH_BYTES:
             consumer.pause(self._at)

@@ -31,11 +31,11 @@ from mnemolog.workers.log.kafka_records import ProducedRecord
 _FENCES = (ProducerFenced, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState)
 _REFUSALS = (KafkaError, IllegalOperation, AssertionError)
 """Errors of a failed transaction. The last two mean that the producer had failed before the call."""
-_OPENING = 40.0
+_OPENING_SECONDS = 40.0
 """Seconds to wait. The broker needs less to abort the transaction of a producer that is gone."""
 _BATCH_BYTES = 64 << 10
 """A broker sends whole batches, so this is what reading a single fact costs."""
-_TIMEOUT = 30_000
+_TIMEOUT_MS = 30_000
 """Milliseconds after which the broker aborts the transaction of a dead producer. Readers wait until then."""
 
 
@@ -53,17 +53,18 @@ class Writer:
         producer = self._cluster.producer(
             _BATCH_BYTES,
             transactional_id=self._cluster.transactional_id(self._partition),
-            transaction_timeout_ms=_TIMEOUT,
+            transaction_timeout_ms=_TIMEOUT_MS,
         )
         try:
-            async with asyncio.timeout(_OPENING):
+            async with asyncio.timeout(_OPENING_SECONDS):
                 await producer.start()
         except BaseException as error:
             await let_go(producer.stop)
             if isinstance(error, TimeoutError):  # the client would look for a coordinator for ever, silently
                 message = (
                     f"partition {self._partition} cannot be taken: Kafka has returned no transaction coordinator for"
-                    f" {_OPENING:.0f} s. Does the topic __transaction_state exist, with a leader for each partition? On"
+                    f" {_OPENING_SECONDS:.0f} s. Does the topic __transaction_state exist,"
+                    " with a leader for each partition? On"
                     " fewer than three brokers it needs transaction.state.log.replication.factor to be lowered"
                 )
                 raise Unavailable(message) from error
@@ -75,7 +76,8 @@ class Writer:
 
     async def close(self) -> None:
         """Close the producer. An open transaction is aborted by the broker or by the next owner."""
-        producer, self._producer = self._producer, None
+        producer = self._producer
+        self._producer = None
         if producer is not None:
             await let_go(producer.stop)
 

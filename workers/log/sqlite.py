@@ -53,18 +53,18 @@ INSERT OR IGNORE INTO sequencing VALUES (1, 0);
 """
 FORMAT = 2
 """1 had no packed rows. A file is marked at the first write, so that only reading it locks no earlier release out."""
-_FOLD_AT = 16_000
+_FOLD_AT_PAGES = 16_000
 """Pages in the write-ahead log at which a commit checkpoints it: 64 MiB. A server's checkpoint thread is earlier."""
-_PAGE = 4_096
-_LOOK_EVERY = 500
+_PAGE_BYTES = 4_096
+_CHECK_EVERY_ROWS = 500
 """Rows between two checks of its length."""
-_UNNOTICED = 0.1
+_UNNOTICED_SECONDS = 0.1
 """Seconds that writes may be blocked at any time of the day."""
 _UNNOTED_LEAD_MICROS = 100_000
 """How far the log's time may be ahead of the clock only because many commands came within one tick."""
 _PRIMARY = 0xFF
-_WAIT = 30_000
-_SCRUB_WAIT = 100
+_LOCK_WAIT_MS = 30_000
+_SCRUB_WAIT_MS = 100
 """Milliseconds to wait for a lock."""
 
 
@@ -83,8 +83,8 @@ def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connec
         database.execute(f"PRAGMA synchronous={'FULL' if durable else 'NORMAL'}")
         database.execute("PRAGMA secure_delete=ON")
         database.execute(f"PRAGMA fullfsync={'ON' if durable else 'OFF'}")  # macOS: flush the drive's cache, too
-        database.execute(f"PRAGMA wal_autocheckpoint={_FOLD_AT if alone or can_checkpoint_concurrently() else 0}")
-        database.execute(f"PRAGMA busy_timeout={_WAIT}")
+        database.execute(f"PRAGMA wal_autocheckpoint={_FOLD_AT_PAGES if alone or can_checkpoint_concurrently() else 0}")
+        database.execute(f"PRAGMA busy_timeout={_LOCK_WAIT_MS}")
         (version,) = database.execute("PRAGMA user_version").fetchone()
     except sqlite3.OperationalError:  # locked, read-only or full: the file itself may be intact
         database.close()
@@ -168,7 +168,8 @@ class SqliteLog:
     async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
         """Return at most `limit` commands from offset `start` on. An offset is the row number less one."""
         del partition
-        head, self._head = self._head, ()
+        head = self._head
+        self._head = ()
         if head and head[0].offset == start:
             return page_of(head, limit)
         fields = '"offset" - 1, id, key, headers, value, time'
@@ -186,7 +187,8 @@ class SqliteLog:
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
         """Return at most `limit` records from offset `start` on."""
         del partition
-        tail, self._tail = self._tail, ()
+        tail = self._tail
+        self._tail = ()
         if tail and tail[0].offset == start:
             return page_of(tail, limit)
         sql = 'SELECT "offset" - 1, key, headers, value FROM facts WHERE "offset" > ? ORDER BY "offset" LIMIT ?'
@@ -247,7 +249,7 @@ class SqliteLog:
             _write(database, transaction, self._clock())
             end = next_offset(database, "facts")
         self._rows += len(transaction.facts) + len(transaction.outcomes)
-        if self._rows >= _LOOK_EVERY:
+        if self._rows >= _CHECK_EVERY_ROWS:
             self._rows = 0
             self._shorten_log()
         # Usually they are read next, by the views: keep them, which saves a query.
@@ -285,7 +287,7 @@ class SqliteLog:
     async def cut_off(self) -> bool:
         """Checkpoint the write-ahead log and restart it empty. Return False if a reader may still need it."""
         for connection in (self._durable, self._quick):
-            connection.execute(f"PRAGMA busy_timeout={_SCRUB_WAIT}")  # writes wait meanwhile
+            connection.execute(f"PRAGMA busy_timeout={_SCRUB_WAIT_MS}")  # writes wait meanwhile
         try:
             done = cut_off(self._path, self._durable, self._quick, sqlite_scrub.LOOKED)
             if done and self._rewritten is not None:
@@ -297,7 +299,7 @@ class SqliteLog:
             return False
         finally:
             for connection in (self._durable, self._quick):
-                connection.execute(f"PRAGMA busy_timeout={_WAIT}")
+                connection.execute(f"PRAGMA busy_timeout={_LOCK_WAIT_MS}")
         return done
 
     async def checkpoint(self) -> None:
@@ -311,7 +313,7 @@ class SqliteLog:
     @property
     def small(self) -> bool:
         """Whether rewriting the file is so fast that nobody notices the wait."""
-        return sqlite_scrub.estimate_rewrite_seconds(self._path) < _UNNOTICED
+        return sqlite_scrub.estimate_rewrite_seconds(self._path) < _UNNOTICED_SECONDS
 
     async def rewrite(self) -> bool:
         """Rewrite the file, which blocks writes for 25 ms a megabyte.
@@ -331,7 +333,7 @@ class SqliteLog:
     def _shorten_log(self) -> None:
         """Checkpoint a long write-ahead log. Where that is safe, SQLite does it within a commit."""
         log = self._path.with_name(f"{self._path.name}-wal")
-        if not can_checkpoint_concurrently() and log.stat().st_size > _FOLD_AT * _PAGE:
+        if not can_checkpoint_concurrently() and log.stat().st_size > _FOLD_AT_PAGES * _PAGE_BYTES:
             fold(self._durable, self._quick)
 
     async def close(self) -> None:

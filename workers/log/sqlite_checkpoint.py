@@ -124,7 +124,8 @@ class CheckpointThread:
             self._thread.join()
 
     def _run(self) -> None:
-        database, locking = self._connect(), self._connect()
+        database = self._connect()
+        locking = self._connect()
         try:
             while self._due.wait() and not self._stopping:
                 self._due.clear()

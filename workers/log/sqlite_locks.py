@@ -74,7 +74,8 @@ class GuardedConnection(sqlite3.Connection):
     def close(self) -> None:
         """Close the connection. The last one releases the locks first, or SQLite could not remove the log."""
         with _registry.mutex:
-            guarded, self._guarded = self._guarded, None
+            guarded = self._guarded
+            self._guarded = None
             if guarded is not None:
                 path, identity, database = guarded
                 database.connections -= 1

@@ -20,7 +20,7 @@ from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
 from mnemolog.workers.sequencer.state import State
 
 ACTOR = f"{WORKERS}eraser"
-_AT_ONCE = 20
+_ERASURES_AT_ONCE = 20
 FACTS = 100
 """Facts erased in one round, over all streams. A user's write may have to wait for one round."""
 
@@ -32,7 +32,7 @@ def proposals(
 
     `facts` is how many they erase together, but at least one each. `encode` turns a command into a record.
     """
-    waiting = sorted(state.erasing)[:_AT_ONCE]
+    waiting = sorted(state.erasing)[:_ERASURES_AT_ONCE]
     limit = max(1, facts // max(1, len(waiting)))
     return [encode(_make_proposal(state, name, limit, entropy(32))) for name in waiting]
 

@@ -49,11 +49,11 @@ from mnemolog.domain.values.times import SECOND
 
 ACTOR = f"{WORKERS}retention"
 BATCH = 30
-_AT_ONCE = 2
+_BATCHES_AT_ONCE = 2
 """Batches in flight: while one is decided, the next is ready."""
 _LOOK_AFTER = 20 * BATCH
 """Proposals after which to wait for all outcomes, and check which things are still in the index."""
-_REST = 3_600.0
+_HELD_RETRY_SECONDS = 3_600.0
 """Seconds until something under a legal hold is proposed again."""
 _RANGE = 20
 """Facts that a proposal erases at once; the eraser removes the rest."""
@@ -252,7 +252,7 @@ class Retention:
                     flying.append(self._start_batch(fresh))
                     before.update(flying[-1].things)
                 # If nothing new follows, and now and then, wait for all outcomes to see what stays in the index.
-                keep = _AT_ONCE - 1 if fresh and len(before) < _LOOK_AFTER else 0
+                keep = _BATCHES_AT_ONCE - 1 if fresh and len(before) < _LOOK_AFTER else 0
                 while len(flying) > keep:
                     await self._await_outcomes(flying.popleft(), whose, report)
         finally:
@@ -272,7 +272,7 @@ class Retention:
         for thing, outcome in zip(flight.things, await flight.outcomes, strict=True):
             report.add(*whose(thing), outcome)
             if isinstance(outcome.result, Rejected) and outcome.result.reason is Reason.HELD:
-                self._resting[thing] = time.monotonic() + _REST
+                self._resting[thing] = time.monotonic() + _HELD_RETRY_SECONDS
         for tenant, category in sorted({whose(thing) for thing in flight.things}):
             self._reported(tenant, category, sum(whose(thing) == (tenant, category) for thing in flight.things))
 

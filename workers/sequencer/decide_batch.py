@@ -59,7 +59,8 @@ class Sequencer:
 
     def sequence(self, records: Sequence[CommandRecord]) -> Transaction:
         """Decide the first of these undecided records, in order; the transaction's position says how many."""
-        batch, state = _Batch(), self.state
+        batch = _Batch()
+        state = self.state
         read = list(_decode_batch(records))
         _prefetch_state(state, records[: len(read)], [one for one in read if isinstance(one, Envelope)])
         for record, one in zip(records, read, strict=False):
@@ -100,7 +101,8 @@ class Sequencer:
                 state.apply(evolve(state, fact))
                 batch.facts.append(fact_record)
             landed = tuple(Landed(f.stream, f.version, f.subject, f.time) for f, _ in result)
-            result, seen = Accepted(landed), state.position
+            result = Accepted(landed)
+            seen = state.position
         elif isinstance(result, Accepted) and self._was_erased_since(record):
             batch.forget.append(state.last_command)
         elif isinstance(result, Rejected):

@@ -84,7 +84,8 @@ class SequencerLoop:
     async def start(self) -> int:
         """Fence the previous sequencer, load the snapshot and replay newer facts; return how many records that read."""
         await self._log.take(self._partition)
-        state, self._standby = await self._load_state(), None
+        state = await self._load_state()
+        self._standby = None
         read = await replay(self._log, self._partition, state, self._replayed, accept_loss=self._accept_loss)
         self._sequencer = Sequencer(state, self._rules, partition=self._partition, partitions=self._partitions)
         self._intake = CommandIntake()
@@ -163,7 +164,8 @@ class SequencerLoop:
         return await self._commit(taken, lambda sequencer: sequencer.sequence(taken))
 
     async def _commit(self, taken: Sequence[CommandRecord], decided: Callable[[Sequencer], Transaction]) -> Transaction:
-        sequencer, state = self._require_sequencer(), self.state
+        sequencer = self._require_sequencer()
+        state = self.state
         sequencer.rules = self._rules
         self._sequencer = None  # restored after the commit: after any error, only `start` helps
         transaction = decided(sequencer)

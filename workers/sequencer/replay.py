@@ -14,7 +14,7 @@ from mnemolog.workers.sequencer.position import lost_commands
 from mnemolog.workers.sequencer.state import State
 
 _log = logging.getLogger(__name__)
-_PAGE = 1_000
+_PAGE_FACTS = 1_000
 _SAVE_EVERY = 5_000
 
 
@@ -45,7 +45,7 @@ async def fold_to_end(log: Log, partition: int, state: State, on_page: Callable[
     read = 0
     on_page(state.offset, end)
     while state.offset < end:
-        records = await log.facts(partition, state.offset, _PAGE)
+        records = await log.facts(partition, state.offset, _PAGE_FACTS)
         if not records:
             break
         for record in records:

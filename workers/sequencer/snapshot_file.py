@@ -24,7 +24,8 @@ class SnapshotFolder:
 
     def __init__(self, path: Path, prefix: str) -> None:
         """`prefix` is that of the deployment's topics."""
-        self._path, self._prefix = path, prefix
+        self._path = path
+        self._prefix = prefix
 
     def open(self, partition: int) -> sqlite3.Connection:
         """Open or create the file of a partition. Raises Unavailable."""

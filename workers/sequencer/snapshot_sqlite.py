@@ -90,7 +90,7 @@ _LOADED = (
 _PRUNINGS = 40
 """How often a slot's window is pruned in the time in which all of it is replaced."""
 _TABLES = ("meta", "slots", "streams", "keys", "groups", "tokens", "window", "written", "erasing", "owned")
-_SAVE_AGAIN = 5.0
+_SAVE_AGAIN_SECONDS = 5.0
 """Seconds until a failed save is tried again, if it can wait."""
 _Asked = TypeVar("_Asked")
 _telling = partial(translate_errors, "the sequencer's snapshot")
@@ -148,7 +148,7 @@ class SqliteSnapshot:
                 self._put_meta("stand", msgpack.packb((offset, str(position), last)))
         except Unavailable as error:
             self._unsaved(error)
-            self._save_from = time.monotonic() + _SAVE_AGAIN
+            self._save_from = time.monotonic() + _SAVE_AGAIN_SECONDS
             return False
         return True
 
@@ -374,7 +374,8 @@ def _split_padded(asked: Sequence[_Asked]) -> Iterator[Sequence[_Asked]]:
     left = list(asked)
     while left:
         size = next((size for size in _AT_ONCE if size >= len(left)), _AT_ONCE[-1])
-        some, left = left[:size], left[size:]
+        some = left[:size]
+        left = left[size:]
         yield some + some[:1] * (size - len(some))
 
 

@@ -328,5 +328,8 @@ class State:
         self._hot.update(self._new.streams)
         self._new = empty_delta()
         self._unowned.difference_update(self._new_owned)
-        self._new_written, self._new_owned, self._passed = {}, {}, {}
-        self._ahead, self._whole = {}, {}
+        self._new_written = {}
+        self._new_owned = {}
+        self._passed = {}
+        self._ahead = {}
+        self._whole = {}

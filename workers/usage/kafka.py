@@ -28,8 +28,8 @@ from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 _log = logging.getLogger(__name__)
 _MARK = b"mark"
 _USE = b"use/"
-_POLL = 500
-_SILENCE = 30.0
+_POLL_MS = 500
+_SILENCE_SECONDS = 30.0
 """Seconds without a record, before the end is reached, after which a query gives up."""
 
 
@@ -160,10 +160,10 @@ class KafkaUsage:
             end = (await consumer.end_offsets([at]))[at]
             silent = 0.0
             while await consumer.position(at) < end:
-                records = (await consumer.getmany(at, timeout_ms=_POLL)).get(at, ())
-                silent = 0.0 if records else silent + _POLL / 1_000
-                if silent > _SILENCE:
-                    message = f"{self._topic} partition {partition} has not answered for {_SILENCE:.0f} s"
+                records = (await consumer.getmany(at, timeout_ms=_POLL_MS)).get(at, ())
+                silent = 0.0 if records else silent + _POLL_MS / 1_000
+                if silent > _SILENCE_SECONDS:
+                    message = f"{self._topic} partition {partition} has not answered for {_SILENCE_SECONDS:.0f} s"
                     raise Unavailable(message)
                 for record in records:
                     take(record)
@@ -175,7 +175,8 @@ class KafkaUsage:
 
 
 def _take_record(selections: Sequence[UsageFilter], found: dict[bytes, UsageRecord], read: ConsumerRecord) -> None:
-    key, value = read.key, read.value
+    key = read.key
+    value = read.value
     if key is None or key == _MARK or key.startswith(_USE):
         return
     found.pop(key, None)

@@ -35,9 +35,9 @@ _QUERIES_INDEX = f"CREATE INDEX IF NOT EXISTS usage_queries ON usage (tenant, {_
 _NOT_SPARED = "(invoker IS NULL OR invoker NOT IN (SELECT atom FROM json_each(?)))"
 _WRITE = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
 _READ = "SELECT key, value FROM usage WHERE key = ?"
-_AT_ONCE = 50
+_ROWS_AT_ONCE = 50
 """Rows in one transaction: some milliseconds."""
-_BETWEEN = 0.002
+_PAUSE_SECONDS = 0.002
 """Seconds between two transactions, in which the sequencer can write."""
 
 
@@ -58,11 +58,11 @@ class SqliteUsage:
 
     async def write(self, records: Sequence[UsageRecord]) -> None:
         """Store records; of those with the same key, the newest stays."""
-        for start in range(0, len(records), _AT_ONCE):
+        for start in range(0, len(records), _ROWS_AT_ONCE):
             with self._translate_errors(), self._database as database:
                 database.execute("BEGIN IMMEDIATE")
-                database.executemany(_WRITE, map(_make_row, records[start : start + _AT_ONCE]))
-            await asyncio.sleep(_BETWEEN)
+                database.executemany(_WRITE, map(_make_row, records[start : start + _ROWS_AT_ONCE]))
+            await asyncio.sleep(_PAUSE_SECONDS)
 
     async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first."""
@@ -86,7 +86,7 @@ class SqliteUsage:
     async def _delete_records(self, wanted: UsageFilter) -> int:
         """Delete a few at a time, so that others can write in between."""
         those, values = _build_selection(wanted)
-        sql = f"DELETE FROM usage WHERE key IN (SELECT key FROM {those} LIMIT {_AT_ONCE})"  # noqa: S608
+        sql = f"DELETE FROM usage WHERE key IN (SELECT key FROM {those} LIMIT {_ROWS_AT_ONCE})"  # noqa: S608
         total = 0
         while True:
             with self._translate_errors(), self._database as database:
@@ -95,9 +95,9 @@ class SqliteUsage:
                 if gone:
                     database.execute(ERASED)
             total += gone
-            if gone < _AT_ONCE:
+            if gone < _ROWS_AT_ONCE:
                 return total
-            await asyncio.sleep(_BETWEEN)
+            await asyncio.sleep(_PAUSE_SECONDS)
 
     async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
         """Replace the matching records, a few at a time; return how many have changed."""
@@ -107,10 +107,10 @@ class SqliteUsage:
                 self._database.execute(_QUERIES_INDEX)
                 those, values = _build_selection(wanted, indexed=True)
                 keys = [key for (key,) in self._database.execute(f"SELECT key FROM {those}", values)]  # noqa: S608
-            for start in range(0, len(keys), _AT_ONCE):
+            for start in range(0, len(keys), _ROWS_AT_ONCE):
                 if start:
-                    await asyncio.sleep(_BETWEEN)
-                total += self._redact_rows(change, keys[start : start + _AT_ONCE])
+                    await asyncio.sleep(_PAUSE_SECONDS)
+                total += self._redact_rows(change, keys[start : start + _ROWS_AT_ONCE])
         return total
 
     def _redact_rows(self, change: Callable[[UsageRecord], UsageRecord], keys: Sequence[str]) -> int:
@@ -172,7 +172,8 @@ def _build_selection(wanted: UsageFilter, *, indexed: bool = False) -> tuple[str
         (f"{_HAS_QUERIES} AND {_SLOT} = ?", None if wanted.queries_in is None else f"{wanted.queries_in:03x}"),
     ]
     used = [(text, value) for text, value in given if value is not None]
-    where, values = " AND ".join(text for text, _ in used) or "true", tuple(value for _, value in used)
+    where = " AND ".join(text for text, _ in used) or "true"
+    values = tuple(value for _, value in used)
     index = ""
     if indexed and wanted.queries_in is not None:
         index = "INDEXED BY usage_queries"

@@ -130,7 +130,8 @@ class HidingReader:
         if record.value is None or not (kind == MemoryDeleted.TYPE or ".erased." in kind or kind in _NAMES):
             return
         headers = record.headers
-        name, entry = headers["stream"], headers["ce_subject"]
+        name = headers["stream"]
+        entry = headers["ce_subject"]
         by = Attribution(from_text(headers["ce_time"]), headers["actor"], headers["command"])
         if kind_of(name) != _GROUPS:
             self._entries.setdefault((name, entry), by)

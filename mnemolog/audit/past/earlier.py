@@ -58,7 +58,8 @@ def _find_replaced_values(
     for fact in sorted(facts, key=lambda fact: fact.ordinal):
         if not isinstance(fact.payload, _WRITTEN) or fact_key(fact.stream, fact.version) in hidden:
             continue
-        key, said = (own_id(fact.stream), fact.subject), dump_given(fact.payload)
+        key = (own_id(fact.stream), fact.subject)
+        said = dump_given(fact.payload)
         before = known[key]
         changed = {name: before[name] for name in said.keys() & before.keys() - _COUNTED if before[name] != said[name]}
         before.update(said)

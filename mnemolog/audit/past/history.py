@@ -214,7 +214,7 @@ def kind_of_entry(entry: HistoryEntry) -> str:
 
 _WIDTH = 100
 _CONTEXT = 20
-_LONG = 60
+_LONG_CHARACTERS = 60
 
 
 def lines(entry: HistoryEntry) -> Iterator[str]:
@@ -241,7 +241,8 @@ def describe_change(change: Change) -> str:
         return f"{change.field}: {_clip_value(change.after)}"
     if change.gone:
         return f"{change.field}: {_clip_value(change.before)} → gone"
-    before, after = change.before, change.after
+    before = change.before
+    after = change.after
     if isinstance(before, str) and isinstance(after, str):
         before, after = _trim_common_ends(before, after)
     return f"{change.field}: {_clip_value(before)} → {_clip_value(after)}"
@@ -249,12 +250,13 @@ def describe_change(change: Change) -> str:
 
 def _trim_common_ends(before: str, after: str) -> tuple[str, str]:
     """Return two texts without their common beginning and end, except for a few characters of context."""
-    if max(len(before), len(after)) <= _LONG:
+    if max(len(before), len(after)) <= _LONG_CHARACTERS:
         return before, after
     least = min(len(before), len(after))
     start = next((n for n in range(least) if before[n] != after[n]), least)
     end = next((n for n in range(least - start) if before[-1 - n] != after[-1 - n]), least - start)
-    left, right = max(0, start - _CONTEXT), max(0, end - _CONTEXT)
+    left = max(0, start - _CONTEXT)
+    right = max(0, end - _CONTEXT)
     return tuple(  # type: ignore[return-value]
         ("…" if left else "") + text[left : len(text) - right] + ("…" if right else "") for text in (before, after)
     )

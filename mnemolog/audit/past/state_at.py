@@ -265,7 +265,8 @@ class _Replay:
         for took in erased.took:
             known = took.time is not None and self._moment.time is not None
             if known and took.time is not None and self._moment.time is not None:
-                stood, sure = from_text(took.time) <= self._moment.time, True
+                stood = from_text(took.time) <= self._moment.time
+                sure = True
             else:
                 stood = slot.first is None or took.ordinal < slot.first
                 sure = took.ordinal <= slot.last

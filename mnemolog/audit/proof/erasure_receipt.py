@@ -82,7 +82,8 @@ class Scan:
             return
         if int(record.headers["slot"]) != self.slot:
             return
-        mine, version = record.headers["stream"] == self.stream, int(record.headers["version"])
+        mine = record.headers["stream"] == self.stream
+        version = int(record.headers["version"])
         link = verifier.link_of(record.headers, record.value)
         self.ordinals[int(record.headers["ordinal"])] = link
         if mine:
@@ -184,7 +185,7 @@ def receipt(scan: Scan, created: str, left: Mapping[str, int], unseen: Sequence[
     }
 
 
-_PAGE = 1_000
+_PAGE_RECORDS = 1_000
 
 
 async def count_kept_commands(log: Facts, partition: int, scan: Scan) -> int:
@@ -192,11 +193,13 @@ async def count_kept_commands(log: Facts, partition: int, scan: Scan) -> int:
     things = {own_id(scan.stream)}
     if kind_of(scan.stream) == "group":
         things = {message_of(gone["subject"]) for gone in scan.erased.values() if scan.means(gone["subject"])}
-    until, standing = from_text(scan.until), scan.find_intact_commands()
-    brought, count = set(scan.commands), 0
+    until = from_text(scan.until)
+    standing = scan.find_intact_commands()
+    brought = set(scan.commands)
+    count = 0
     at, following = await log.bounds(partition)
     while at < following:
-        records = await log.commands(partition, at, _PAGE)
+        records = await log.commands(partition, at, _PAGE_RECORDS)
         if not records:
             break
         for record in records:

@@ -35,7 +35,7 @@ from mnemolog.domain.values.errors import Corrupt, Malformed, MnemologError, Una
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position, Transaction
 
-_BATCH = 1_000
+_BATCH_RECORDS = 1_000
 _BATCH_BYTES = 4 << 20
 
 
@@ -96,7 +96,8 @@ async def _fill(
     if complete:
         return
     await new.log.take(partition)
-    written, skipped = count, 0
+    written = count
+    skipped = 0
     batch: list[FactRecord] = []
     size = 0
     async for record in _select_facts(old, new.partitions, partition, stand):
@@ -105,10 +106,11 @@ async def _fill(
             continue
         batch.append(record)
         size += len(record.value or b"")
-        if len(batch) == _BATCH or size > _BATCH_BYTES:
+        if len(batch) == _BATCH_RECORDS or size > _BATCH_BYTES:
             await new.log.commit(partition, Transaction(begun, "", control=False, facts=tuple(batch)))
             written += len(batch)
-            batch, size = [], 0
+            batch = []
+            size = 0
             on_progress(f"moving into partition {partition}", written, 0)
     if batch:
         await new.log.commit(partition, Transaction(begun, "", control=False, facts=tuple(batch)))
@@ -135,7 +137,9 @@ async def _read_progress(
 
     Raises Unavailable if the partition holds anything else.
     """
-    count, complete, foreign = 0, False, bool(await new.log.commands(partition, 0, 1))
+    count = 0
+    complete = False
+    foreign = bool(await new.log.commands(partition, 0, 1))
     wanted = _select_facts(old, new.partitions, partition, stand)
     async for page in pages(new.log, partition):
         for record in page:
@@ -221,7 +225,9 @@ async def _count_imported(log: Log, partition: int, wanted: Iterator[FactRecord]
     Raises NotEmpty if anything else is there.
     """
     _, following = await log.bounds(partition)
-    count, complete, foreign = 0, False, following > 0
+    count = 0
+    complete = False
+    foreign = following > 0
     async for page in pages(log, partition):
         for record in page:
             if record.key == CONTROL_KEY:
@@ -252,8 +258,9 @@ def _split_batches(records: Iterator[FactRecord]) -> Iterator[Sequence[FactRecor
     for record in records:
         batch.append(record)
         size += len(record.value or b"")
-        if len(batch) == _BATCH or size > _BATCH_BYTES:
+        if len(batch) == _BATCH_RECORDS or size > _BATCH_BYTES:
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
     if batch:
         yield batch

@@ -72,7 +72,8 @@ async def lines(
     3. Read on from where the first pass ended: facts erased since may have been missing in both passes.
     """
     for partition in range(partitions):
-        left, end = _OpenErasures(survey), await log.end(partition)
+        left = _OpenErasures(survey)
+        end = await log.end(partition)
         async for line in _read_lines(pages(log, partition, 0, end, on_progress), left):
             yield line
         if left.hidden or left.owners:
@@ -92,7 +93,9 @@ async def _read_lines(records: AsyncIterator[Sequence[FactRecord]], left: _OpenE
 
 
 def _scan_fact(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
-    kind, stream, subject = record.headers["ce_type"], record.headers["stream"], record.headers["ce_subject"]
+    kind = record.headers["ce_type"]
+    stream = record.headers["stream"]
+    subject = record.headers["ce_subject"]
     if kind in _HIDES:
         left.hidden.add((stream, subject))
     elif kind == OwnerErased.TYPE:
@@ -106,7 +109,9 @@ def _scan_fact(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
 
 
 def _list_erased(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
-    stream, subject, command = record.headers["stream"], record.headers["ce_subject"], record.headers["command"]
+    stream = record.headers["stream"]
+    subject = record.headers["ce_subject"]
+    command = record.headers["command"]
     body = canonical_json.reread(record.value or b"")["body"]
     took = body["took"]
     line = Line("erased", stream, subject, tuple(gone["link"] for gone in took), jointly=bool(body.get("with_piece")))
@@ -156,7 +161,9 @@ async def _read_second_pass(
         for record in page:
             if record.value is None or record.key == CONTROL_KEY:
                 continue
-            kind, stream, subject = record.headers["ce_type"], record.headers["stream"], record.headers["ce_subject"]
+            kind = record.headers["ce_type"]
+            stream = record.headers["stream"]
+            subject = record.headers["ce_subject"]
             if (stream, subject) in left.hidden and kind not in ERASED:
                 memory = kind.startswith("memory.")  # a deleted memory has no grace period
                 yield Line("erased" if memory else "hidden", stream, subject, (link_of(record).hex(),))

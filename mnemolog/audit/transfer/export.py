@@ -119,7 +119,9 @@ async def export(
 
 async def _write_facts(log: Facts, stand: LogExtent, file: Path, manifest: ExportManifest, wanted: Chosen) -> bool:
     """Write the wanted facts and fill in the manifest; return False if facts were erased since `stand` was computed."""
-    there, digest, types = 0, hashlib.sha256(), Counter[str]()
+    there = 0
+    digest = hashlib.sha256()
+    types = Counter[str]()
     with file.open("wb") as lines:
         async for record in merge_partitions(
             {partition: read_with_order(log, partition, end) for partition, end in enumerate(stand.ends)}

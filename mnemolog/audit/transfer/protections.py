@@ -50,7 +50,8 @@ class Survey:
     def take(self, record: FactRecord) -> None:
         """Look at one fact."""
         self.origins.update(list_origins(record))
-        kind, stream = record.headers["ce_type"], record.headers["stream"]
+        kind = record.headers["ce_type"]
+        stream = record.headers["stream"]
         if kind in _REVISING and _is_revision(decode_fact(record, linked=False).payload):
             self._revised.add((stream, record.headers["ce_subject"]))
         elif kind in _POLICIES:

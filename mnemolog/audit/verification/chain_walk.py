@@ -162,7 +162,9 @@ class ChainCheck:
         headers = record.headers
         sealed = _sealed(headers)
         kind, time, _, tenant, name, version_text, slot_text, ordinal_text, command, *_ = sealed
-        version, slot, ordinal = int(version_text), int(slot_text), int(ordinal_text)
+        version = int(version_text)
+        slot = int(slot_text)
+        ordinal = int(ordinal_text)
         identifier, *constants, said, source_text = _transport(headers)
         if (
             kind not in FACTS
@@ -183,7 +185,8 @@ class ChainCheck:
         elif source > self._source:
             self._source = source
             if (position := Position(source[0], source[1] + 1)) > self.position:
-                self.position, self.last = position, command
+                self.position = position
+                self.last = command
         stream = self._streams[name] = self._streams.get(name) or _Stream(hash_chain.start(name))
         walked = self._slots.get(slot)
         if walked is None:
@@ -253,9 +256,12 @@ class ChainCheck:
 
     def _add_erased_links(self, name: str, slot: int, ordinal: int, value: bytes) -> None:
         """Add the links that an `Erased` keeps of the facts that it erased."""
-        stream, walked = self._streams[name], self._slots[slot]
+        stream = self._streams[name]
+        walked = self._slots[slot]
         for gone in canonical_json.reread(value)["body"]["took"]:
-            version, before, link = int(gone["version"]), int(gone["ordinal"]), bytes.fromhex(gone["link"])
+            version = int(gone["version"])
+            before = int(gone["ordinal"])
+            link = bytes.fromhex(gone["link"])
             self.erased.add(fact_key(name, version))
             walked.holes.append((before, ordinal))
             if version >= stream.next and version not in stream.waiting:
@@ -294,8 +300,11 @@ class LogExtent:
 
 async def verify_extent(log: Facts, partitions: int, on_progress: OnProgress = ignore_progress) -> LogExtent:
     """Check every partition of a log, and return how far it has come. Raises Corrupt if the log is inconsistent."""
-    found, heads, erased = Differences(), dict[int, tuple[int, bytes]](), set[str]()
-    ends, positions = list[int](), list[Position]()
+    found = Differences()
+    heads = dict[int, tuple[int, bytes]]()
+    erased = set[str]()
+    ends = list[int]()
+    positions = list[Position]()
     for partition in range(partitions):
         walk = ChainCheck(partition, partitions, found)
         await continue_check(log, walk, on_progress)

@@ -156,11 +156,11 @@ async def _find_fold_end(partition: int, check: Check, end: int) -> int:
 
 
 async def rederive_facts(
-    log: Facts, share: SlotShare, check: Check, to: ChainSummary, seen: Callable[[Fact], None] | None = None
+    log: Facts, share: SlotShare, check: Check, to: ChainSummary, on_fact: Callable[[Fact], None] | None = None
 ) -> tuple[DerivationCounts, Differences]:
     """Decide the commands of a share again; return the counts and the differences."""
     found = Differences()
-    derive = Derivation(share, check.state(), check.rules, found, seen)
+    derive = Derivation(share, check.state(), check.rules, found, on_fact)
     await derive.run(log, to, on_progress=check.on_progress)
     return derive.done, found
 
@@ -178,7 +178,8 @@ async def _verify_in_parallel(
 
     If the chains are wrong, only that is reported, and the other results are dropped.
     """
-    folded, differences = FoldedViews(check.project), Differences()
+    folded = FoldedViews(check.project)
+    differences = Differences()
     comparing = asyncio.ensure_future(_compare_views(log, partition, check, folded, differences))
     tasks: list[asyncio.Future[Any]] = [comparing]
     try:

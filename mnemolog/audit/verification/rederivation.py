@@ -34,7 +34,7 @@ from mnemolog.domain.values.records import CONTROL_KEY, START, CommandRecord, Fa
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.topics import COMMANDS
 
-_PAGE = 500
+_PAGE_RECORDS = 500
 _KEY_DIGITS = 10
 _SAVE_AT = 20_000
 """Rarely, so that a stream that changes twice is saved once; but unsaved state stays below about 30 MB."""
@@ -132,7 +132,9 @@ class _FactPager:
         """Return the next facts whose source is before `limit`, if that is given; no further page after `most`."""
         found: list[FactRecord] = []
         while True:
-            page, sources, at = self.page, self.sources, self.at
+            page = self.page
+            sources = self.sources
+            at = self.at
             while at < len(page) and (limit is None or sources[at] < limit):
                 at += 1
             found += page[self.at : at]
@@ -158,16 +160,16 @@ class Derivation:
         state: FoldedState,
         rules: Sequence[Rules],
         found: Differences,
-        seen: Callable[[Fact], None] | None = None,
+        on_fact: Callable[[Fact], None] | None = None,
     ) -> None:
-        """`state` must be empty. Differences go to `found`, and each fact goes to `seen` if it is given."""
+        """`state` must be empty. Differences go to `found`, and each fact goes to `on_fact` if it is given."""
         self._share = share
         self._state = state
         self._rules = rules
         self._by_hash = {one.hash: one for one in rules}
-        self._held = rules[0]
+        self._current_rules = rules[0]
         self._found = found
-        self._seen = seen
+        self._on_fact = on_fact
         self._torn: dict[int, int] = {}
         self._holes: Mapping[int, Sequence[tuple[int, int]]] = {}
         self._awaited: dict[tuple[str, int], bytes] = {}
@@ -176,7 +178,8 @@ class Derivation:
 
     async def run(self, log: Facts, walked: ChainSummary, on_progress: OnProgress = ignore_progress) -> None:
         """Fold the facts whose commands are no longer kept, then derive the others."""
-        share, decided = self._share, walked.position
+        share = self._share
+        decided = walked.position
         self._holes = walked.holes
         if isinstance(log, OpenLog):
             self._dead_letters = await log.find_dead_letters(share.partition)
@@ -186,11 +189,12 @@ class Derivation:
             self._found.wrong(
                 f"facts come from commands up to offset {decided.offset}, but the command log ends at {following}"
             )
-        at, oldest = first, Position(decided.epoch, first)
-        while oldest > START and (expired := await facts.below(oldest, _PAGE)):
+        at = first
+        oldest = Position(decided.epoch, first)
+        while oldest > START and (expired := await facts.below(oldest, _PAGE_RECORDS)):
             self._fold_unexplained(expired, oldest)
         while at < decided.offset:
-            commands = await log.commands(share.partition, at, _PAGE)
+            commands = await log.commands(share.partition, at, _PAGE_RECORDS)
             mine = [command for command in commands if share.has(command.key) and command.offset < decided.offset]
             self._state.expect(identify_commands(mine))
             for command in mine:
@@ -238,13 +242,13 @@ class Derivation:
         if slot >= 0 and slot not in self._torn:
             self._torn[slot] = self._find_last_tear(slot, 0, at, at)
         # If the facts before and after the erased ones name different rules, those of the erased ones are unknown.
-        unsure = not records and self._is_next_erased(slot) and facts.rules != self._held.hash
+        unsure = not records and self._is_next_erased(slot) and facts.rules != self._current_rules.hash
         if slot >= 0 and at > self._torn[slot] and (command.value is None or unsure):
             following = max((int(r.headers["ordinal"]) + 1 for r in records), default=0)
             self._torn[slot] = self._find_last_tear(slot, at, max(at, following), at)
         foreign = not self._by_hash.keys() >= {record.headers["rules"] for record in records}
         if records and not foreign:
-            self._held = self._by_hash[records[0].headers["rules"]]
+            self._current_rules = self._by_hash[records[0].headers["rules"]]
         if slot < 0 or command.value is None or foreign or at <= self._torn[slot]:
             for record in records:
                 self._fold(record)
@@ -260,7 +264,8 @@ class Derivation:
         holes = self._holes.get(slot, ())
         at = bisect_left(holes, (below, -1))
         while at < len(holes) and holes[at][0] == below:
-            below, at = below + 1, at + 1
+            below = below + 1
+            at = at + 1
         top = -1
         for took, erased in holes[bisect_left(holes, (first, -1)) :]:
             if took >= below:
@@ -278,7 +283,7 @@ class Derivation:
         """
         left = records or self._is_next_erased(int(command.key))
         sealed: Sealed = []
-        for rules in [self._held] if left else self._rules:
+        for rules in [self._current_rules] if left else self._rules:
             try:
                 envelope = decode_command(command)
                 if partition_of(envelope.slot, self._share.partitions) != self._share.partition:
@@ -295,7 +300,8 @@ class Derivation:
 
     def _is_next_erased(self, slot: int) -> bool:
         """Return whether the next fact of a slot was erased."""
-        holes, following = self._holes.get(slot, ()), self._state.slot(slot).ordinal
+        holes = self._holes.get(slot, ())
+        following = self._state.slot(slot).ordinal
         at = bisect_left(holes, (following, -1))
         return at < len(holes) and holes[at][0] == following
 
@@ -309,8 +315,8 @@ class Derivation:
                 self._found.wrong(f"fact {record.key} is not what the command at {source} gives")
             else:
                 self.done.equal += 1
-                if self._seen is not None:
-                    self._seen(fact.at(actual.offset))
+                if self._on_fact is not None:
+                    self._on_fact(fact.at(actual.offset))
             self._apply(fact)
         for key in there:
             self._found.wrong(f"fact {key} does not follow from the command at {source}")
@@ -326,8 +332,8 @@ class Derivation:
             self._found.wrong(str(error))
             return
         self.done.folded += 1
-        if self._seen is not None:
-            self._seen(fact)
+        if self._on_fact is not None:
+            self._on_fact(fact)
         self._apply(fact)
 
     def _apply(self, fact: Fact) -> None:

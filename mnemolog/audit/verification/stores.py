@@ -28,7 +28,7 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
 
 _ATTEMPTS = 50
-_AT_ONCE = 1_000
+_ROWS_AT_ONCE = 1_000
 """Rows compared before other tasks may run: with a store in a file, nothing here ever waits."""
 Project = Callable[[Fact], Sequence[Op]]
 
@@ -47,7 +47,8 @@ class FoldedViews:
 
     def take(self, fact: Fact) -> None:
         """Fold one fact."""
-        rows, places = self.rows, self.places
+        rows = self.rows
+        places = self.places
         for op in self._project(fact):
             match op:
                 case Put(key, fields):
@@ -143,7 +144,7 @@ async def row_differences(
         compared = 0
         async for row in views.rows(partition, rows):
             compared += 1
-            if compared % _AT_ONCE == 0:
+            if compared % _ROWS_AT_ONCE == 0:
                 await asyncio.sleep(0)
             seen[row.key] = None
             if text := _compare_row(row, folded):
@@ -200,8 +201,8 @@ def _compare_index(index: StoredIndex, digest: int, size: int) -> str:
     return ""
 
 
-_CLOSE = 0.999
-_BATCH = 64
+_MIN_COSINE = 0.999
+_BATCH_TEXTS = 64
 
 EmbedTexts = Callable[[Sequence[str]], Sequence[Sequence[float]]]
 
@@ -229,7 +230,8 @@ class Memories:
 
 def memories(folded: FoldedViews) -> Memories:
     """Return the memories in a fold."""
-    wanted, gone = SpillingDict[ExpectedVector](), SpillingDict[int]()
+    wanted = SpillingDict[ExpectedVector]()
+    gone = SpillingDict[int]()
     for key in folded.rows:
         if (
             "/memory/" in key
@@ -256,11 +258,13 @@ async def compare_vectors(
     With `embed`, each text is embedded again, and its vector must be equal except for rounding.
     """
     at = {partition: await vectors.checkpoint(partition) or 0 for partition in memories}
-    wanted, late = SpillingDict[tuple[int, ExpectedVector]](), SpillingDict[None]()
+    wanted = SpillingDict[tuple[int, ExpectedVector]]()
+    late = SpillingDict[None]()
     for partition, known in memories.items():
         wanted.update((identifier, (partition, one)) for identifier, one in known.wanted.items())
         late.update((identifier, None) for identifier, offset in known.gone.items() if offset >= at[partition])
-    compared, wrong = 0, dict[str, str]()
+    compared = 0
+    wrong = dict[str, str]()
     batch: list[tuple[StoredPoint, str]] = []
     async for point in vectors.points():
         compared += 1
@@ -272,7 +276,7 @@ async def compare_vectors(
             wrong[point.id] = text
         elif memory.offset < at[partition] and embed is not None:
             batch.append((point, memory.content))
-        if embed is not None and len(batch) == _BATCH:
+        if embed is not None and len(batch) == _BATCH_TEXTS:
             wrong |= _compare_embeddings(batch, embed)
             batch = []
     if embed is not None and batch:
@@ -302,7 +306,7 @@ def _compare_embeddings(batch: Sequence[tuple[StoredPoint, str]], embed: EmbedTe
     return {
         point.id: f"vector {point.id} does not match its memory's text"
         for (point, _), vector in zip(batch, vectors, strict=True)
-        if _compute_cosine(point.vector, vector) < _CLOSE
+        if _compute_cosine(point.vector, vector) < _MIN_COSINE
     }
 
 

@@ -35,7 +35,7 @@ from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.runtime.settings.tls import kafka_options
 
 _log = logging.getLogger(__name__)
-_PATIENCE = 30
+_TIMEOUT_SECONDS = 30
 
 
 async def sign(settings: Settings, options: argparse.Namespace) -> int:
@@ -197,7 +197,7 @@ async def _post_head(url: str, head: bytes) -> None:
     from mnemolog.http_client import create_async_client
 
     try:
-        async with create_async_client(url, timeout=_PATIENCE) as client:
+        async with create_async_client(url, timeout=_TIMEOUT_SECONDS) as client:
             response = await client.post(url, content=head, headers={"content-type": "application/json"})
     except (httpx2.HTTPError, httpx2.InvalidURL) as error:
         raise OSError(repr(error)) from error
@@ -224,7 +224,9 @@ async def _produce_document(place: str, raw: bytes, options: Mapping[str, Any]) 
 
 async def prove(settings: Settings, options: argparse.Namespace) -> int:
     """Write the receipt; return 1 if any data is left, which the receipt then states."""
-    key, where, begun = load_key(settings), deployment(settings), now()
+    key = load_key(settings)
+    where = deployment(settings)
+    begun = now()
     async with where.views() as views:
 
         async def count_rows(partition: int, keys: Sequence[str]) -> int:

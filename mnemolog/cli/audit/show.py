@@ -92,7 +92,8 @@ def _format_state(then: PastState) -> str:
 
 def _format_row(row: PastRow) -> str:
     plain = row.to_json()
-    kind, identifier = plain.pop("kind"), plain.pop("id", row.key.rpartition("/")[2])
+    kind = plain.pop("kind")
+    identifier = plain.pop("id", row.key.rpartition("/")[2])
     return f"{kind:<8} {identifier}  {canonical_json.text({k: v for k, v in plain.items() if v is not None})}"
 
 
@@ -160,7 +161,8 @@ async def _read_entries(here: AuditLog, about: AuditSubject) -> tuple[Sequence[H
 
 async def _read_stream_entries(log: SqliteLog, name: str) -> Sequence[HistoryEntry]:
     """Return a stream's entries. Read only this stream, and the facts that may hide its entries."""
-    records, hiding = _select_present(await log.stream(name)), HidingReader(log)
+    records = _select_present(await log.stream(name))
+    hiding = HidingReader(log)
     hiding.learn([*records, *await log.list_owner_erasures(tenant_of(name))])
     for fact in (decode_fact(record, linked=False) for record in records):
         if isinstance(fact.payload, SessionCreated):
@@ -188,7 +190,7 @@ def _select_present(records: Iterable[FactRecord]) -> list[FactRecord]:
     return [record for record in records if record.value is not None]
 
 
-_MOST = 1_000
+_DEFAULT_LIMIT = 1_000
 
 
 async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
@@ -202,7 +204,7 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
         None if options.since is None else instant("--since", options.since),
         _parse_period_end(options),
     )
-    limit = _MOST if options.limit is None else options.limit
+    limit = _DEFAULT_LIMIT if options.limit is None else options.limit
     if limit < 1:
         message = f"--limit must be 1 or more, not {limit}"
         raise BadConfiguration(message)

@@ -118,10 +118,12 @@ def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
 
 def _parse_values(text: str) -> Iterator[tuple[int, Any]]:
     """Yield each object with its position. Raises ValueError for invalid JSON, or an array without an end."""
-    at, inside = 0, False
+    at = 0
+    inside = False
     while (at := _skip_space(text, at)) < len(text):
         if text[at] in "[]" and inside == (text[at] == "]"):
-            inside, at = not inside, at + 1
+            inside = not inside
+            at = at + 1
             continue
         _, end = _DECODER.raw_decode(text, at)
         yield at, canonical_json.loads(text[at:end])

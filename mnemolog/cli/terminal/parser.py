@@ -59,7 +59,8 @@ def normalize_arguments(arguments: Sequence[str], commands: Collection[str]) -> 
     before: list[str] = []
     while given and given[0].partition("=")[0] in _ANYWHERE:
         count = 1 if "=" in given[0] else 2
-        before, given = before + given[:count], given[count:]
+        before = before + given[:count]
+        given = given[count:]
     match given:
         case [] if not before and ended == len(arguments):
             given = ["--help"]

@@ -22,7 +22,7 @@ MAX_UNPACKED = 4 << 30
 TABLES = {".csv", ".tsv"}
 NOTES = {".md", ".markdown"}
 _SUFFIXES = {".json", ".jsonl", ".ndjson", ".zst", *TABLES, *NOTES}
-_BLOCK = 1 << 20
+_BLOCK_BYTES = 1 << 20
 _DIRECTORY_BYTES = 16 << 20
 _PORTAL_FOLDER = "User Online Activity"
 _PORTAL_CHATS = "Conversations_"
@@ -49,7 +49,7 @@ class ExportFile:
             with self.open() as file:
                 packed = self.label.lower().endswith(".gz")
                 stream = gzip.GzipFile(fileobj=file, mode="rb") if packed else file
-                while block := stream.read(_BLOCK):
+                while block := stream.read(_BLOCK_BYTES):
                     if packed and stream.tell() > MAX_UNPACKED:
                         raise Malformed(_TOO_LARGE)
                     yield block

@@ -17,8 +17,8 @@ from mnemolog.domain.values.errors import Malformed
 
 MAX_RECORD = 128 << 20
 """Characters of one record, such as a conversation."""
-_LOOKAHEAD = 1 << 16
-_LONGEST_TOKEN = 16
+_LOOKAHEAD_CHARACTERS = 1 << 16
+_MAX_TOKEN_CHARACTERS = 16
 _DECODER = json.JSONDecoder(parse_constant=lambda _: None)  # pandas writes NaN for an empty cell
 _COMMENT = re.compile(r"(?:#|//|```)[^\n]*")
 _GAP = re.compile(rf"(?:[\s,;\x1a\ufeff]+|{_COMMENT.pattern})*+")
@@ -35,15 +35,18 @@ class JsonStream:
 
     def __init__(self, chunks: Iterator[str]) -> None:
         self._chunks = chunks
-        self._text, self._at = "", 0
-        self._line, self._column = 1, 0
+        self._text = ""
+        self._at = 0
+        self._line = 1
+        self._column = 0
 
     def __iter__(self) -> Iterator[Record | Problem]:
         in_array = in_page = False
         number = 0
         while char := self._skip_gap():
             if char == "[" and not in_array:
-                in_array, number = True, 0
+                in_array = True
+                number = 0
                 self._move_to(self._at + 1)
             elif char == "]" and in_array:
                 if in_page:
@@ -70,10 +73,12 @@ class JsonStream:
 
     def _read_value(self) -> Any:
         if quoted := _FROM_A_SHEET.match(self._text, self._at):
-            value, end = _DECODER.decode(quoted[1].replace('""', '"')), quoted.end()
+            value = _DECODER.decode(quoted[1].replace('""', '"'))
+            end = quoted.end()
         else:
             value, end = self._decode(MAX_RECORD)
-        source, line = self._text[self._at : end], self._line
+        source = self._text[self._at : end]
+        line = self._line
         self._move_to(end)
         if not source.isascii():
             for number, text in enumerate(source.split("\n"), line):
@@ -86,7 +91,7 @@ class JsonStream:
             try:
                 return _DECODER.raw_decode(self._text, self._at)
             except json.JSONDecodeError as error:
-                cut = error.pos > len(self._text) - _LONGEST_TOKEN or error.msg.startswith("Unterminated")
+                cut = error.pos > len(self._text) - _MAX_TOKEN_CHARACTERS or error.msg.startswith("Unterminated")
                 if comment := _COMMENT.match(self._text, error.pos):
                     self._text = self._text[: error.pos] + self._text[comment.end() :]
                 elif cut and len(self._text) - self._at > limit:
@@ -117,7 +122,7 @@ class JsonStream:
         """Move to the next line on which an object begins that is indented no deeper than the broken one."""
         beginning = re.compile(rf"\n[ \t]{{0,{min(self._column, 8) if in_array else 0}}}(?=\{{)")
         while not (found := beginning.search(self._text, self._at)):
-            self._move_to(max(self._at, len(self._text) - _LONGEST_TOKEN))
+            self._move_to(max(self._at, len(self._text) - _MAX_TOKEN_CHARACTERS))
             if not self._read_more():
                 return False
         self._move_to(found.end())
@@ -126,7 +131,7 @@ class JsonStream:
     def _skip_gap(self) -> str:
         """Move to the next character that counts, and return it; nothing at the end."""
         while True:
-            while len(self._text) - self._at < _LOOKAHEAD and self._read_more():
+            while len(self._text) - self._at < _LOOKAHEAD_CHARACTERS and self._read_more():
                 pass
             gap = _GAP.match(self._text, self._at)
             if gap is None or not gap[0]:
@@ -141,7 +146,8 @@ class JsonStream:
 
     def _read_more(self) -> bool:
         """Double what is ahead. Return false at the end of the text."""
-        more, size = [], 0
+        more = []
+        size = 0
         for chunk in self._chunks:
             more.append(chunk)
             size += len(chunk)

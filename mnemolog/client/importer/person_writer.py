@@ -20,7 +20,7 @@ from mnemolog.client.models import Entry, Given
 from mnemolog.client.synchronous import Memory
 from mnemolog.domain.speech import NO_WORDS
 
-_BATCH = 100
+_BATCH_MEMORIES = 100
 _NOTICES = {
     "withdrawn": "messages that an undo had withdrawn are left out: {count:,}",
     "learned": "learned memories no longer cite their messages, and stay when those are erased: {count:,}",
@@ -105,7 +105,9 @@ class PersonWriter:
         if stored := self._stored.get((agent, row.key, row.created, row.list_states()[0].text)):
             self._complete_memory(row, stored.popleft())
             return
-        if len(self._pending) == _BATCH or (row.key and any(row.key == other.key for other, _ in self._pending)):
+        if len(self._pending) == _BATCH_MEMORIES or (
+            row.key and any(row.key == other.key for other, _ in self._pending)
+        ):
             self._flush_memories()
         if self._is_key_taken(row, agent):
             self._report.kept += 1
@@ -116,7 +118,8 @@ class PersonWriter:
         return bool(row.key and self._memory and self._memory.list(user=self._user, agent=agent, key=row.key, limit=1))
 
     def _flush_memories(self) -> None:
-        pending, self._pending = self._pending, []
+        pending = self._pending
+        self._pending = []
         try:
             self._store_memories(pending)
         except (Invalid, Conflict):
@@ -169,7 +172,7 @@ class PersonWriter:
         batch: list[_NewMessage] = []
         for message in (new[row.id] for row in rows if row.id in new):
             waits = not {source.id for source in message.row.given or ()}.isdisjoint(other.row.id for other in batch)
-            if batch and (waits or len(batch) == _BATCH or message.conversation != batch[0].conversation):
+            if batch and (waits or len(batch) == _BATCH_MEMORIES or message.conversation != batch[0].conversation):
                 self._store_messages(batch)
                 batch = []
             batch.append(message)

@@ -18,12 +18,12 @@ from mnemolog.domain.values.errors import Malformed
 _MEMORY_FIELDS = ("memory", "fact", "note")
 _TEXT_COLUMNS = (*_MEMORY_FIELDS, *TEXT_FIELDS)
 _TITLE_LINES = 20
-_MAX_CELL = 16 << 20
+_MAX_CELL_CHARACTERS = 16 << 20
 
 
 def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
     """Yield the rows: messages if there is a column of roles, else memories. Raises Malformed."""
-    csv.field_size_limit(max(csv.field_size_limit(), _MAX_CELL))
+    csv.field_size_limit(max(csv.field_size_limit(), _MAX_CELL_CHARACTERS))
     head = list(islice(lines, _TITLE_LINES))
     above, separator, columns = _find_header(head)
     if set(columns).isdisjoint(ROLE_FIELDS) or set(columns).isdisjoint(TEXT_FIELDS):

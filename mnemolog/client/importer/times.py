@@ -71,7 +71,8 @@ def _is_day_first(text: str, *, given: bool | None) -> bool:
         return False
     if given is not None:
         return given
-    first, second = int(found[1]), int(found[3])
+    first = int(found[1])
+    second = int(found[3])
     if found[2] != "." and first != second and max(first, second) <= _MONTHS:
         message = f"the date {found[0]} can be read in two ways; say --dates day-first or --dates month-first"
         raise Malformed(message)

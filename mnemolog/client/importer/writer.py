@@ -36,8 +36,8 @@ IMPORTED_VERSION = "imported_version"
 RETIRED_BY_IMPORT = "retired_by_import"
 """Metadata of a memory that an import has retired. Unlike one that somebody has retired, it may come back."""
 MAX_LISTED = 100
-_BATCH, _BATCH_BYTES = 100, 1 << 19
-_PAGE = 1_000
+_BATCH_ITEMS, _BATCH_BYTES = 100, 1 << 19
+_PAGE_MEMORIES = 1_000
 Row = dict[str, Any]
 
 
@@ -229,7 +229,7 @@ class _Writer:
     def add_memory(self, item: ExportedMemory) -> None:
         identity = item.user, item.agent, item.key
         place = f"memory {item.key[:100]!r}"
-        if identity in self._pending or len(self._pending) == _BATCH:
+        if identity in self._pending or len(self._pending) == _BATCH_ITEMS:
             self.flush_memories()
         if item.former_key:
             self._notes[identity].add(item.metadata[ORIGIN])
@@ -282,7 +282,7 @@ class _Writer:
     def _list_memories(self, **conditions: Any) -> Iterator[Entry]:
         after = None
         while self._memory is not None:
-            page = self._memory.list(limit=_PAGE, after=after, **conditions)
+            page = self._memory.list(limit=_PAGE_MEMORIES, after=after, **conditions)
             yield from page
             if not (after := page.next):
                 return
@@ -359,9 +359,10 @@ class _Writer:
             if size > FACT_VALUE_LIMIT:
                 self.report.add_problem(f"{place}: it has {size:,} bytes; the limit is 1 MiB")
                 continue
-            if batch and (len(batch) == _BATCH or total + size > _BATCH_BYTES):
+            if batch and (len(batch) == _BATCH_ITEMS or total + size > _BATCH_BYTES):
                 yield batch
-                batch, total = [], 0
+                batch = []
+                total = 0
             batch.append((place, row))
             total += size
         if batch:
@@ -372,7 +373,8 @@ class _Names:
     """`name`, `name/2`, `name/3` and so on, without those that were removed from `free`."""
 
     def __init__(self, name: str) -> None:
-        self._name, self._count = name, 1
+        self._name = name
+        self._count = 1
         self.free = [name[:NAME_LIMIT]]
 
     def __iter__(self) -> Iterator[str]:

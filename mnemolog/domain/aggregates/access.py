@@ -258,9 +258,9 @@ def token_rights(user: str | None, roles: Iterable[str]) -> frozenset[Right]:
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def evolve(seen: StateReader, state: AccessState | None, fact: Fact, delta: Delta) -> AccessState:
+def evolve(reader: StateReader, state: AccessState | None, fact: Fact, delta: Delta) -> AccessState:
     """Return the credentials after one more fact."""
-    del seen, delta
+    del reader, delta
     state = state or AccessState()
     match fact.payload:
         case ClientCreated(client=client):
@@ -279,17 +279,17 @@ def evolve(seen: StateReader, state: AccessState | None, fact: Fact, delta: Delt
             return state
 
 
-def credential_mark(seen: StateReader, payload: Payload) -> bytes:
+def credential_mark(reader: StateReader, payload: Payload) -> bytes:
     """Return the mark of the credential that a fact is about, empty for other facts."""
     if not payload.TYPE.startswith("access."):  # called for every fact, and very few are about a credential
         return b""
     match payload:
         case ClientCreated(client=client) | ClientRevoked(client=client):
-            return seen.mark("client", client)
+            return reader.mark("client", client)
         case TokenCreated(token=token) | TokenRevoked(token=token):
-            return seen.mark("token", token)
+            return reader.mark("token", token)
         case KeyCreated(key=key) | KeyRevoked(key=key):
-            return seen.mark("key", key)
+            return reader.mark("key", key)
         case _:
             return b""
 
@@ -300,70 +300,70 @@ def credential_mark(seen: StateReader, payload: Payload) -> bytes:
 _AboutOne = CreateClient | RevokeClient | CreateToken | RevokeToken | CreateKey | RevokeKey
 
 
-def target_mark(seen: StateReader, command: _AboutOne) -> bytes:
+def target_mark(reader: StateReader, command: _AboutOne) -> bytes:
     """Return the mark of the credential that a command is about; a repeated command must be about the same one."""
     match command:
         case CreateClient(target=to) | RevokeClient(target=to):
-            return seen.mark("client", to.client)
+            return reader.mark("client", to.client)
         case CreateToken(target=to) | RevokeToken(target=to):
-            return seen.mark("token", to.token)
+            return reader.mark("token", to.token)
         case CreateKey(target=to) | RevokeKey(target=to):
-            return seen.mark("key", to.key)
+            return reader.mark("key", to.key)
 
 
-def create_client(seen: StateReader, case: DecisionContext, command: CreateClient) -> Decision:
+def create_client(reader: StateReader, context: DecisionContext, command: CreateClient) -> Decision:
     """A client id is unique among the tenant's live clients."""
     target = command.target
-    if target.client in _get_state(seen, case).clients:
+    if target.client in _get_state(reader, context).clients:
         return Rejected(Reason.KEY_TAKEN, "a client with this id exists; revoke it first or choose another id")
     payload = ClientCreated(client=target.client, secret_sha256=target.secret_sha256, **dump_given(command.parts[0]))
-    return [_make_draft(case, payload, part=0)]
+    return [_make_draft(context, payload, part=0)]
 
 
-def revoke_client(seen: StateReader, case: DecisionContext, command: RevokeClient) -> Decision:
+def revoke_client(reader: StateReader, context: DecisionContext, command: RevokeClient) -> Decision:
     """Only what is valid can be revoked."""
-    if command.target.client not in _get_state(seen, case).clients:
+    if command.target.client not in _get_state(reader, context).clients:
         return Rejected(Reason.NOT_FOUND, "there is no client with this id")
-    return [_make_draft(case, ClientRevoked(client=command.target.client))]
+    return [_make_draft(context, ClientRevoked(client=command.target.client))]
 
 
-def create_token(seen: StateReader, case: DecisionContext, command: CreateToken) -> Decision:
+def create_token(reader: StateReader, context: DecisionContext, command: CreateToken) -> Decision:
     """A token id is unique among the tenant's live tokens."""
     target = command.target
-    if target.token in _get_state(seen, case).tokens:
+    if target.token in _get_state(reader, context).tokens:
         return Rejected(Reason.KEY_TAKEN, "a token with this id exists")
     payload = TokenCreated(token=target.token, token_sha256=target.token_sha256, **dump_given(command.parts[0]))
-    return [_make_draft(case, payload, part=0)]
+    return [_make_draft(context, payload, part=0)]
 
 
-def revoke_token(seen: StateReader, case: DecisionContext, command: RevokeToken) -> Decision:
+def revoke_token(reader: StateReader, context: DecisionContext, command: RevokeToken) -> Decision:
     """Only what is valid can be revoked."""
-    if command.target.token not in _get_state(seen, case).tokens:
+    if command.target.token not in _get_state(reader, context).tokens:
         return Rejected(Reason.NOT_FOUND, "there is no token with this id")
-    return [_make_draft(case, TokenRevoked(token=command.target.token))]
+    return [_make_draft(context, TokenRevoked(token=command.target.token))]
 
 
-def create_key(seen: StateReader, case: DecisionContext, command: CreateKey) -> Decision:
+def create_key(reader: StateReader, context: DecisionContext, command: CreateKey) -> Decision:
     """A key id is unique among the tenant's live keys; no key is an operator's, a worker's or a gateway's actor."""
     target, (part,) = command.target, command.parts
-    if target.key in _get_state(seen, case).keys:
+    if target.key in _get_state(reader, context).keys:
         return Rejected(Reason.KEY_TAKEN, "a key with this id exists")
     if part.actor.startswith(RESERVED):
         return Rejected(Reason.INVALID, f"the actor of a key must not begin with {', '.join(RESERVED)}; name an agent")
-    return [_make_draft(case, KeyCreated(key=target.key, public_key=target.public_key, **dump_given(part)), part=0)]
+    return [_make_draft(context, KeyCreated(key=target.key, public_key=target.public_key, **dump_given(part)), part=0)]
 
 
-def revoke_key(seen: StateReader, case: DecisionContext, command: RevokeKey) -> Decision:
+def revoke_key(reader: StateReader, context: DecisionContext, command: RevokeKey) -> Decision:
     """Only what is valid can be revoked."""
-    if command.target.key not in _get_state(seen, case).keys:
+    if command.target.key not in _get_state(reader, context).keys:
         return Rejected(Reason.NOT_FOUND, "there is no key with this id")
-    return [_make_draft(case, KeyRevoked(key=command.target.key))]
+    return [_make_draft(context, KeyRevoked(key=command.target.key))]
 
 
-def _make_draft(case: DecisionContext, payload: Payload, part: int | None = None) -> Draft:
-    return Draft(name_singleton(case.tenant, "access"), "access", payload, part)
+def _make_draft(context: DecisionContext, payload: Payload, part: int | None = None) -> Draft:
+    return Draft(name_singleton(context.tenant, "access"), "access", payload, part)
 
 
-def _get_state(seen: StateReader, case: DecisionContext) -> AccessState:
-    found = seen.stream(name_singleton(case.tenant, "access"))
+def _get_state(reader: StateReader, context: DecisionContext) -> AccessState:
+    found = reader.stream(name_singleton(context.tenant, "access"))
     return found.body if found and isinstance(found.body, AccessState) else AccessState()

@@ -42,18 +42,18 @@ class TokensSpent(Payload):
     total: int
 
 
-def evolve(seen: StateReader, state: BudgetState | None, fact: Fact, delta: Delta) -> BudgetState:
+def evolve(reader: StateReader, state: BudgetState | None, fact: Fact, delta: Delta) -> BudgetState:
     """Return the budget after one more fact."""
-    del seen, delta
+    del reader, delta
     spent = fact.payload
     return BudgetState(spent.day, spent.total) if isinstance(spent, TokensSpent) else state or BudgetState()
 
 
-def spend(seen: StateReader, case: DecisionContext, command: SpendTokens) -> Decision:
+def spend(reader: StateReader, context: DecisionContext, command: SpendTokens) -> Decision:
     """Add the tokens to today's. It is never refused, because they are spent already."""
-    name = name_singleton(case.tenant, "budget")
-    found = seen.stream(name)
-    day = case.at // DAY
+    name = name_singleton(context.tenant, "budget")
+    found = reader.stream(name)
+    day = context.at // DAY
     before = found.body.total if found and isinstance(found.body, BudgetState) and found.body.day == day else 0
     tokens = command.parts[0].tokens
     return [

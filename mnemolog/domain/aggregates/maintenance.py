@@ -74,17 +74,17 @@ class CompleteExtraction(Command):
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
-def execute(seen: StateReader, case: DecisionContext, command: ExecuteStrategy) -> Decision:
+def execute(reader: StateReader, context: DecisionContext, command: ExecuteStrategy) -> Decision:
     """Execute what is due, by the log's own time and not before the proposal's."""
     kind = command.target.type
-    name = stream(case.tenant, "session", command.target.session)
-    found = seen.stream(name)
+    name = stream(context.tenant, "session", command.target.session)
+    found = reader.stream(name)
     if found is None or not isinstance(found.body, SessionState) or found.body.deleted:
         return no_session()
     state = found.body
     timer = None if kind in state.fired else deadline(state, kind)
     due = timer[0] if timer else 0
-    if due and due <= min(command.target.as_of, case.at):
+    if due and due <= min(command.target.as_of, context.at):
         return draft_executions(name, [kind])
     if (kind, due) in state.timers:
         return Rejected(Reason.NOT_DUE, f"the strategy {kind} is not due, and its timer says so")
@@ -92,15 +92,15 @@ def execute(seen: StateReader, case: DecisionContext, command: ExecuteStrategy) 
     return [Draft(name, command.target.session, payload)]
 
 
-def complete(seen: StateReader, case: DecisionContext, command: CompleteExtraction) -> Decision:
+def complete(reader: StateReader, context: DecisionContext, command: CompleteExtraction) -> Decision:
     """Record that a due extraction of memories is done; a second time is rejected."""
-    state = find_visible_session(seen, case, command.target)
+    state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
     if EXTRACTION not in state.fired or state.extracted:
         return Rejected(Reason.NOT_FOUND, "no extraction of memories is waiting in this session")
-    name = stream(case.tenant, "session", command.target.session)
-    if command.target.through is not None and _has_newer_event(seen, name, state, from_text(command.target.through)):
+    name = stream(context.tenant, "session", command.target.session)
+    if command.target.through is not None and _has_newer_event(reader, name, state, from_text(command.target.through)):
         return Rejected(Reason.STALE_EVENT, "events were added or changed after those that were read; read them first")
     drafts = [Draft(name, command.target.session, ExtractionCompleted())]
     if is_hiding(state, EXTRACTION):
@@ -108,8 +108,8 @@ def complete(seen: StateReader, case: DecisionContext, command: CompleteExtracti
     return drafts
 
 
-def _has_newer_event(seen: StateReader, name: str, state: SessionState, through: int) -> bool:
-    tokens = (seen.token(name, sequence) for sequence in reversed(range(state.next)[-_CHECKED_EVENTS:]))
+def _has_newer_event(reader: StateReader, name: str, state: SessionState, through: int) -> bool:
+    tokens = (reader.token(name, sequence) for sequence in reversed(range(state.next)[-_CHECKED_EVENTS:]))
     return any(token is not None and token.live and token.at > through for token in tokens)
 
 
@@ -130,27 +130,27 @@ class ExpireRecord(Command):
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
-def expire(seen: StateReader, case: DecisionContext, command: ExpireRecord) -> Decision:
+def expire(reader: StateReader, context: DecisionContext, command: ExpireRecord) -> Decision:
     """Erase the record if it was created before the cutoff, and the cutoff has come."""
     target = command.target
     if target.kind == "memory":
-        name = stream(case.tenant, "memory", target.id)
-        if memory.live(seen, name) is None:
+        name = stream(context.tenant, "memory", target.id)
+        if memory.live(reader, name) is None:
             return memory.reject_missing()
-        (first,) = seen.list_facts(name, None, 1)
-        return _reject_unless_due(case, first.time, target.cutoff) or memory_erasure.purge(seen, case, name)
-    found = message.find_visible_message(seen, case, target.id)
+        (first,) = reader.list_facts(name, None, 1)
+        return _reject_unless_due(context, first.time, target.cutoff) or memory_erasure.purge(reader, context, name)
+    found = message.find_visible_message(reader, context, target.id)
     if found is None:
         return message.reject_missing()
     _, written = found
     # What was learned stays, or a short retention of messages would empty the memory.
-    return _reject_unless_due(case, written[0].time, target.cutoff) or message_erasure.purge(
-        seen, case, target.id, alone=True
+    return _reject_unless_due(context, written[0].time, target.cutoff) or message_erasure.purge(
+        reader, context, target.id, alone=True
     )
 
 
-def _reject_unless_due(case: DecisionContext, created: int, cutoff: int) -> Rejected | None:
-    if created < cutoff <= case.at:
+def _reject_unless_due(context: DecisionContext, created: int, cutoff: int) -> Rejected | None:
+    if created < cutoff <= context.at:
         return None
     detail = f"this was created at {to_text(created)}; a cutoff of {to_text(cutoff)} does not reach it"
     return Rejected(Reason.NOT_DUE, detail)
@@ -172,22 +172,24 @@ class Hide(Command):
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
-def hide(seen: StateReader, case: DecisionContext, command: Hide) -> Decision:
+def hide(reader: StateReader, context: DecisionContext, command: Hide) -> Decision:
     """Hide a space, session or event; one that readers cannot see is rejected as not found."""
-    kind, identifier, chosen = command.target.kind, command.target.id, command.target.entry
-    name = stream(case.tenant, kind, identifier)
-    found = seen.stream(name)
+    kind = command.target.kind
+    identifier = command.target.id
+    chosen = command.target.entry
+    name = stream(context.tenant, kind, identifier)
+    found = reader.stream(name)
     if kind == "space":
         shown = found is not None and isinstance(found.body, SpaceState) and not found.body.deleted
         return [Draft(name, identifier, SpaceDeleted())] if shown else no_space()
-    if found is None or not isinstance(found.body, SessionState) or not _is_visible(seen, name, found.body):
+    if found is None or not isinstance(found.body, SessionState) or not _is_visible(reader, name, found.body):
         return no_session()
     if chosen is None:
         return [Draft(name, identifier, SessionDeleted())]
-    token = seen.token(name, sequence_of(chosen))
+    token = reader.token(name, sequence_of(chosen))
     return [Draft(name, chosen, EventDeleted())] if token is not None and token.live else no_session()
 
 
-def _is_visible(seen: StateReader, name: str, state: SessionState) -> bool:
-    space = seen.stream(stream(tenant_of(name), "space", state.space))
+def _is_visible(reader: StateReader, name: str, state: SessionState) -> bool:
+    space = reader.stream(stream(tenant_of(name), "space", state.space))
     return not state.deleted and space is not None and isinstance(space.body, SpaceState) and not space.body.deleted

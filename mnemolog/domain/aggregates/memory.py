@@ -232,7 +232,7 @@ class MemoryErased(ranges.Erased):
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def evolve(seen: StateReader, state: MemoryState | None, fact: Fact, delta: Delta) -> MemoryState | Ended:
+def evolve(reader: StateReader, state: MemoryState | None, fact: Fact, delta: Delta) -> MemoryState | Ended:
     """Return the memory after one more fact. Earlier facts may be missing; the state is empty at first."""
     # A second `MemoryAdded` is of an id made twice: its command was repeated behind the window, by a clock set back.
     if state and state.owner and isinstance(fact.payload, MemoryAdded | MemoryDeleted | MemoryErased):
@@ -240,7 +240,7 @@ def evolve(seen: StateReader, state: MemoryState | None, fact: Fact, delta: Delt
             delta.owned[mark, state.ordinal] = None
     match fact.payload:
         case MemoryAdded() as added:
-            state = _open(seen, fact, added)
+            state = _open(reader, fact, added)
             for mark in filter(None, (state.owner, state.key, *state.sources)):
                 delta.owned[mark, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
             return state
@@ -259,16 +259,16 @@ def evolve(seen: StateReader, state: MemoryState | None, fact: Fact, delta: Delt
             return apply_change(state or MemoryState(), fact.payload)
 
 
-def _open(seen: StateReader, fact: Fact, added: MemoryAdded) -> MemoryState:
+def _open(reader: StateReader, fact: Fact, added: MemoryAdded) -> MemoryState:
     whose = fact.tenant, added.agent, added.invoker
-    key = b"" if added.key is None else key_mark(seen, *whose, added.key)
-    state = MemoryState(owner_mark(seen, *whose), ordinal=fact.ordinal, key=key, expires=parse_expiry(added.expires))
+    key = b"" if added.key is None else key_mark(reader, *whose, added.key)
+    state = MemoryState(owner_mark(reader, *whose), ordinal=fact.ordinal, key=key, expires=parse_expiry(added.expires))
     if added.learned is None:
         return state
     sources = (
-        lineage_mark(seen, added.learned.lineage),
-        piece_mark(seen, added.learned.piece),
-        conversation_mark(seen, *whose, added.conversation or ""),
+        lineage_mark(reader, added.learned.lineage),
+        piece_mark(reader, added.learned.piece),
+        conversation_mark(reader, *whose, added.conversation or ""),
     )
     return state._replace(
         piece=added.learned.piece,
@@ -303,55 +303,55 @@ def parse_expiry(expires: str | None) -> int:
     return 0 if expires is None else from_text(expires)
 
 
-def owner_mark(seen: StateReader, tenant: str, agent: str, invoker: str) -> bytes:
+def owner_mark(reader: StateReader, tenant: str, agent: str, invoker: str) -> bytes:
     """Return the keyed hash that stands for an agent and invoker in the state."""
-    return seen.mark("owner", tenant, agent, invoker)
+    return reader.mark("owner", tenant, agent, invoker)
 
 
-def key_mark(seen: StateReader, tenant: str, agent: str, invoker: str, key: str) -> bytes:
+def key_mark(reader: StateReader, tenant: str, agent: str, invoker: str, key: str) -> bytes:
     """Return the mark of a memory's key."""
-    return seen.mark("memory", tenant, agent, invoker, key)
+    return reader.mark("memory", tenant, agent, invoker, key)
 
 
-def lineage_mark(seen: StateReader, lineage: str) -> bytes:
+def lineage_mark(reader: StateReader, lineage: str) -> bytes:
     """Return the mark of the memories that replaced one another."""
-    return seen.mark("lineage", lineage)
+    return reader.mark("lineage", lineage)
 
 
-def piece_mark(seen: StateReader, piece: str) -> bytes:
+def piece_mark(reader: StateReader, piece: str) -> bytes:
     """Return the mark of the memories that were learned from a piece."""
-    return seen.mark("piece", piece)
+    return reader.mark("piece", piece)
 
 
-def conversation_mark(seen: StateReader, tenant: str, agent: str, invoker: str, group: str) -> bytes:
+def conversation_mark(reader: StateReader, tenant: str, agent: str, invoker: str, group: str) -> bytes:
     """Return the mark of the memories that were learned from a conversation; they may outlive its messages."""
-    return seen.mark("learned", tenant, agent, invoker, group)
+    return reader.mark("learned", tenant, agent, invoker, group)
 
 
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-def add(seen: StateReader, case: DecisionContext, command: AddMemory) -> Decision:
+def add(reader: StateReader, context: DecisionContext, command: AddMemory) -> Decision:
     """Add a memory. It is never rejected, as each memory has an id and a stream of its own."""
-    del seen
-    identifier = case.new_id(0)
+    del reader
+    identifier = context.new_id(0)
     payload = MemoryAdded(agent=command.target.agent, invoker=command.target.invoker, **dump_given(command.parts[0]))
-    return [Draft(stream(case.tenant, "memory", identifier), identifier, payload, part=0)]
+    return [Draft(stream(context.tenant, "memory", identifier), identifier, payload, part=0)]
 
 
-def put(seen: StateReader, case: DecisionContext, command: PutMemory) -> Decision:
+def put(reader: StateReader, context: DecisionContext, command: PutMemory) -> Decision:
     """Replace text, metadata and expiry of the memory with this key, or add a new one."""
     target, (new,) = command.target, command.parts
-    name = find_by_key(seen, key_mark(seen, case.tenant, target.agent, target.invoker, target.key), case.now)
-    if refusal := lost_update(seen, name, target.expected):
+    name = find_by_key(reader, key_mark(reader, context.tenant, target.agent, target.invoker, target.key), context.now)
+    if refusal := lost_update(reader, name, target.expected):
         return refusal
-    if name is not None and (state := live(seen, name)):
+    if name is not None and (state := live(reader, name)):
         rare = nonempty(conversation=new.conversation) | expiry_change(state, new.expires)
         rare |= new.model_dump(include={"pinned"}, exclude_unset=True)
         return [Draft(name, own_id(name), MemoryUpdated(content=new.content, metadata=new.metadata, **rare), part=0)]
-    identifier = case.new_id(0)
+    identifier = context.new_id(0)
     payload = MemoryAdded(agent=target.agent, invoker=target.invoker, key=target.key, **dump_given(new))
-    return [Draft(stream(case.tenant, "memory", identifier), identifier, payload, part=0)]
+    return [Draft(stream(context.tenant, "memory", identifier), identifier, payload, part=0)]
 
 
 def expiry_change(state: MemoryState, expires: str | None) -> dict[str, Any]:
@@ -359,16 +359,16 @@ def expiry_change(state: MemoryState, expires: str | None) -> dict[str, Any]:
     return {"expires": expires} if expires or state.expires else {}
 
 
-def find_by_key(seen: StateReader, key: bytes, at: int) -> str | None:
+def find_by_key(reader: StateReader, key: bytes, at: int) -> str | None:
     """Return the stream of the current memory with this mark of a key."""
     # There can be several while an erasure of the owner is not finished, or expired ones are not yet retired.
-    rows = seen.list_owned(key, _HIDDEN) if key else ()
-    return next((row.stream for row in reversed(rows) if current(seen, row.stream, at)), None)
+    rows = reader.list_owned(key, _HIDDEN) if key else ()
+    return next((row.stream for row in reversed(rows) if current(reader, row.stream, at)), None)
 
 
-def lost_update(seen: StateReader, name: str | None, expected: int | None) -> Rejected | None:
+def lost_update(reader: StateReader, name: str | None, expected: int | None) -> Rejected | None:
     """Return a rejection if the memory's version is not the expected one; `name` is None if there is no memory."""
-    found = seen.stream(name) if name else None
+    found = reader.stream(name) if name else None
     version = found.head.version if found else 0
     if expected is None or expected == version:
         return None
@@ -377,28 +377,28 @@ def lost_update(seen: StateReader, name: str | None, expected: int | None) -> Re
     return Rejected(Reason.VERSION_MISMATCH, detail, own_id(name) if name else None)
 
 
-def update(seen: StateReader, case: DecisionContext, command: UpdateMemory) -> Decision:
+def update(reader: StateReader, context: DecisionContext, command: UpdateMemory) -> Decision:
     """Replace the given fields. The last writer wins, unless the command names an expected version."""
-    name = stream(case.tenant, "memory", command.target.memory)
-    if current(seen, name, case.now) is None:
+    name = stream(context.tenant, "memory", command.target.memory)
+    if current(reader, name, context.now) is None:
         return reject_missing()
-    if refusal := lost_update(seen, name, command.target.expected):
+    if refusal := lost_update(reader, name, command.target.expected):
         return refusal
     return [Draft(name, command.target.memory, MemoryUpdated(**dump_given(command.parts[0])), part=0)]
 
 
-def current(seen: StateReader, name: str, at: int) -> MemoryState | None:
+def current(reader: StateReader, name: str, at: int) -> MemoryState | None:
     """Return the state of a memory that readers get at a time (µs), else None."""
-    state = live(seen, name)
+    state = live(reader, name)
     return state if state and state.is_current(at) else None
 
 
-def live(seen: StateReader, name: str) -> MemoryState | None:
+def live(reader: StateReader, name: str) -> MemoryState | None:
     """Return the state of a memory that is not being erased, else None."""
-    found = seen.stream(name)
+    found = reader.stream(name)
     if found is None or not isinstance(found.body, MemoryState) or found.body.deleted:
         return None
-    return None if ranges.is_erased(seen, found.body.owner, found.body.ordinal) else found.body
+    return None if ranges.is_erased(reader, found.body.owner, found.body.ordinal) else found.body
 
 
 def reject_missing() -> Rejected:

@@ -225,15 +225,15 @@ class Status(NamedTuple):
         return cls(head[0] == "1", head[2:], head[1] == "1", seen_by)
 
 
-def evolve(seen: StateReader, state: GroupState | None, fact: Fact, delta: Delta) -> GroupState | Ended:
+def evolve(reader: StateReader, state: GroupState | None, fact: Fact, delta: Delta) -> GroupState | Ended:
     """Return the group after one more fact, and index its name and the message's id."""
     state = state or GroupState()
     match fact.payload:
         case MessageAdded(agent=agent, invoker=invoker, group=group, number=number):
-            name = name_mark(seen, fact.tenant, agent, invoker, group)
+            name = name_mark(reader, fact.tenant, agent, invoker, group)
             delta.keys[name] = fact.stream
             delta.groups[message_of(fact.subject)] = fact.stream
-            owner = owner_mark(seen, fact.tenant, agent, invoker)
+            owner = owner_mark(reader, fact.tenant, agent, invoker)
             delta.owned[owner, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
             return GroupState(name=name, next=number + 1, live=state.live + 1, owner=owner)
         case MessageErased(took=took, ended=ended, next=following, live=live):
@@ -243,38 +243,38 @@ def evolve(seen: StateReader, state: GroupState | None, fact: Fact, delta: Delta
                     delta.owned[state.owner, gone.ordinal] = None
             for subject, facts in Counter(gone.subject for gone in took).items():
                 if facts > 1:
-                    delta.keys[status_mark(seen, subject)] = None
+                    delta.keys[status_mark(reader, subject)] = None
             if not ended:
                 return GroupState(name=state.name, next=following, live=live, owner=state.owner)
             if state.name:
                 delta.keys[state.name] = None
             return Ended()
         case change:
-            status = read_status(seen, fact.subject) or Status()
+            status = read_status(reader, fact.subject) or Status()
             if isinstance(change, MessageRead):
                 pieces = change.seen_by or filter(None, [change.piece])
                 seen_by = {piece: status.seen_by.get(piece, fact.version) for piece in pieces}
                 status = status._replace(piece=change.piece or "", partly=change.partly, seen_by=seen_by)
             else:
                 status = status._replace(withdrawn=isinstance(change, MessageWithdrawn))
-            delta.keys[status_mark(seen, fact.subject)] = status.pack()
+            delta.keys[status_mark(reader, fact.subject)] = status.pack()
             return state
 
 
-def read_status(seen: StateReader, subject: str) -> Status | None:
+def read_status(reader: StateReader, subject: str) -> Status | None:
     """Return a message's status; None if its only fact is the one that added it."""
-    packed = seen.key(status_mark(seen, subject))
+    packed = reader.key(status_mark(reader, subject))
     return None if packed is None else Status.unpack(packed)
 
 
-def status_mark(seen: StateReader, subject: str) -> bytes:
+def status_mark(reader: StateReader, subject: str) -> bytes:
     """Return the mark of a message's status."""
-    return seen.mark("status", subject)
+    return reader.mark("status", subject)
 
 
-def name_mark(seen: StateReader, tenant: str, agent: str, invoker: str, group: str) -> bytes:
+def name_mark(reader: StateReader, tenant: str, agent: str, invoker: str, group: str) -> bytes:
     """Return the mark of a conversation's name."""
-    return seen.mark("group", tenant, agent, invoker, group)
+    return reader.mark("group", tenant, agent, invoker, group)
 
 
 def entry(message: str) -> str:
@@ -290,45 +290,47 @@ def message_of(subject: str) -> str:
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-def add(seen: StateReader, case: DecisionContext, command: AddMessage | AddMessages) -> Decision:
+def add(reader: StateReader, context: DecisionContext, command: AddMessage | AddMessages) -> Decision:
     """Number the messages after the last one that their group ever had."""
     target = command.target
-    name = group_of(seen, case, target)
-    found = seen.stream(name) if name else None
+    name = group_of(reader, context, target)
+    found = reader.stream(name) if name else None
     number = found.body.next if found and isinstance(found.body, GroupState) else 0
-    name = name or stream(case.tenant, "group", case.new_id(0))
+    name = name or stream(context.tenant, "group", context.new_id(0))
     whose: dict[str, Any] = {"agent": target.agent, "invoker": target.invoker, "group": target.group}
     drafts = []
     for nth, part in enumerate(command.parts):
         fields = dump_given(part)
         fields.pop("learner", None)
-        wanted = case.rules.learning or (part.learner is not None and part.learner.when_idle)
+        wanted = context.rules.learning or (part.learner is not None and part.learner.when_idle)
         if wanted and part.role in SPOKEN_ROLES and part.created is None:  # not for imports
             fields |= {"learn": True, **nonempty(learner=part.learner and part.learner.endpoint)}
-        drafts.append(Draft(name, entry(case.new_id(nth)), MessageAdded(**whose, number=number + nth, **fields), nth))
+        drafts.append(
+            Draft(name, entry(context.new_id(nth)), MessageAdded(**whose, number=number + nth, **fields), nth)
+        )
     return drafts
 
 
-def group_of(seen: StateReader, case: DecisionContext, talk: Conversation) -> str | None:
+def group_of(reader: StateReader, context: DecisionContext, talk: Conversation) -> str | None:
     """Return the stream of a conversation, None where it has no message."""
-    return seen.key(name_mark(seen, case.tenant, talk.agent, talk.invoker, talk.group))
+    return reader.key(name_mark(reader, context.tenant, talk.agent, talk.invoker, talk.group))
 
 
 def find_visible_message(
-    seen: StateReader, case: DecisionContext, message: str
+    reader: StateReader, context: DecisionContext, message: str
 ) -> tuple[str, Sequence[Written]] | None:
     """Return a visible message's stream and its facts, as erasing it needs them; else None."""
-    name = seen.group_of(message)
-    found = seen.stream(name) if name and tenant_of(name) == case.tenant else None
+    name = reader.group_of(message)
+    found = reader.stream(name) if name and tenant_of(name) == context.tenant else None
     if not name or found is None or not isinstance(found.body, GroupState):
         return None
-    written = seen.list_facts(name, entry(message), FACT_LIMIT)
-    return None if ranges.is_erased(seen, found.body.owner, written[0].ordinal) else (name, written)
+    written = reader.list_facts(name, entry(message), FACT_LIMIT)
+    return None if ranges.is_erased(reader, found.body.owner, written[0].ordinal) else (name, written)
 
 
-def changeable(seen: StateReader, case: DecisionContext, message: str) -> str | None:
+def changeable(reader: StateReader, context: DecisionContext, message: str) -> str | None:
     """Return the stream of a visible message that may get another fact, else None."""
-    found = find_visible_message(seen, case, message)
+    found = find_visible_message(reader, context, message)
     return found[0] if found and len(found[1]) < FACT_LIMIT else None
 
 

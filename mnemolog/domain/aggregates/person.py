@@ -166,16 +166,16 @@ class PersonErased(ranges.Erased):
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def make_hold_mark(seen: StateReader, slot: int, mark: bytes = b"") -> bytes:
+def make_hold_mark(reader: StateReader, slot: int, mark: bytes = b"") -> bytes:
     """Return the mark by which the state finds a slot's holds: those on one person's mark, or all if none is given."""
-    return seen.mark("held", str(slot), mark.hex())
+    return reader.mark("held", str(slot), mark.hex())
 
 
-def evolve(seen: StateReader, state: PersonState | None, fact: Fact, delta: Delta) -> PersonState | Ended:
+def evolve(reader: StateReader, state: PersonState | None, fact: Fact, delta: Delta) -> PersonState | Ended:
     """Return the state after one more fact, and index the person of a hold."""
     match fact.payload:
         case PersonHeld() as said:
-            marks = tuple(make_hold_mark(seen, fact.slot, mark) for mark in _compute_marks(seen, fact.tenant, said))
+            marks = tuple(make_hold_mark(reader, fact.slot, mark) for mark in _compute_marks(reader, fact.tenant, said))
             for mark in marks:
                 delta.owned[mark, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
             return PersonState(marks, fact.ordinal, "hold")
@@ -189,41 +189,43 @@ def evolve(seen: StateReader, state: PersonState | None, fact: Fact, delta: Delt
             return state or PersonState()
 
 
-def _compute_marks(seen: StateReader, tenant: str, said: PersonHeld) -> Iterator[bytes]:
+def _compute_marks(reader: StateReader, tenant: str, said: PersonHeld) -> Iterator[bytes]:
     yield b""
-    yield seen.mark("user", tenant, said.user)
-    yield seen.mark("participant", said.user)
+    yield reader.mark("user", tenant, said.user)
+    yield reader.mark("participant", said.user)
     for agent in dict.fromkeys(said.agents):
-        yield owner_mark(seen, tenant, agent, said.user)
+        yield owner_mark(reader, tenant, agent, said.user)
 
 
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-def erase(seen: StateReader, case: DecisionContext, command: ErasePerson) -> Decision:
+def erase(reader: StateReader, context: DecisionContext, command: ErasePerson) -> Decision:
     """Record that a person is to be erased, unless a legal hold forbids it."""
-    if seen.list_owned(make_hold_mark(seen, case.slot, seen.mark("user", case.tenant, command.target.user)), 1):
+    if reader.list_owned(
+        make_hold_mark(reader, context.slot, reader.mark("user", context.tenant, command.target.user)), 1
+    ):
         return is_held()
     return [
-        _draft_note(case, PersonErasing(user=command.target.user, **{"things": [], **dump_given(command.parts[0])}))
+        _draft_note(context, PersonErasing(user=command.target.user, **{"things": [], **dump_given(command.parts[0])}))
     ]
 
 
-def hold(seen: StateReader, case: DecisionContext, command: HoldPerson) -> Decision:
+def hold(reader: StateReader, context: DecisionContext, command: HoldPerson) -> Decision:
     """Record a hold, also if there is one already, as agents may have stored more data since then."""
-    del seen
+    del reader
     (part,) = command.parts
     payload = PersonHeld(user=command.target.user, reason=part.reason, agents=part.agents)
-    return [_draft_note(case, payload)]
+    return [_draft_note(context, payload)]
 
 
-def close(seen: StateReader, case: DecisionContext, command: ClosePerson) -> Decision:
+def close(reader: StateReader, context: DecisionContext, command: ClosePerson) -> Decision:
     """End a hold or an erasure, and erase the fact that names the person."""
-    name = stream(case.tenant, "person", command.target.id)
-    found = seen.stream(name)
+    name = stream(context.tenant, "person", command.target.id)
+    found = reader.stream(name)
     if found is None or not isinstance(found.body, PersonState):
         return Rejected(Reason.NOT_FOUND, "there is no hold or erasure of a person with this id, or it has ended")
-    took = ranges.summarize_erased(seen, case, seen.list_facts(name, None, 1))
+    took = ranges.summarize_erased(reader, context, reader.list_facts(name, None, 1))
     listed = {"things": [], **dump_given(command.parts[0])}
     return [Draft(name, own_id(name), PersonErased(took=took, ended=True, ends=found.body.what, **listed))]
 
@@ -234,6 +236,6 @@ def is_held() -> Rejected:
     return Rejected(Reason.HELD, detail)
 
 
-def _draft_note(case: DecisionContext, payload: Payload) -> Draft:
-    identifier = case.new_id(0)
-    return Draft(stream(case.tenant, "person", identifier), identifier, payload)
+def _draft_note(context: DecisionContext, payload: Payload) -> Draft:
+    identifier = context.new_id(0)
+    return Draft(stream(context.tenant, "person", identifier), identifier, payload)

@@ -54,16 +54,16 @@ class RetentionSet(Payload):
     usage_log_days: int | None = None
 
 
-def evolve(seen: StateReader, state: PolicyState | None, fact: Fact, delta: Delta) -> PolicyState:
+def evolve(reader: StateReader, state: PolicyState | None, fact: Fact, delta: Delta) -> PolicyState:
     """Return the policy after one more fact."""
-    del seen, delta
+    del reader, delta
     state = state or PolicyState()
     return state._replace(**dump_given(fact.payload)) if isinstance(fact.payload, RetentionSet) else state
 
 
-def set_retention(seen: StateReader, case: DecisionContext, command: SetRetention) -> Decision:
+def set_retention(reader: StateReader, context: DecisionContext, command: SetRetention) -> Decision:
     """Set what was given; any value may follow any other."""
-    del seen
+    del reader
     return [
-        Draft(name_singleton(case.tenant, "policy"), "policy", RetentionSet(**dump_given(command.parts[0])), part=0)
+        Draft(name_singleton(context.tenant, "policy"), "policy", RetentionSet(**dump_given(command.parts[0])), part=0)
     ]

@@ -27,22 +27,22 @@ _SPARE_FACTS = 10
 
 
 def can_read(
-    seen: StateReader, case: DecisionContext, group: str, messages: Sequence[str], context: Sequence[str]
+    reader: StateReader, context: DecisionContext, group: str, messages: Sequence[str], earlier: Sequence[str]
 ) -> bool:
-    """Tell whether the messages wait for a model, their context is read, and none is withdrawn or erased."""
-    statuses = {identifier: _get_status(seen, identifier) for identifier in (*messages, *context)}
+    """Tell whether the messages wait for a model, the `earlier` ones are read, and none is withdrawn or erased."""
+    statuses = {identifier: _get_status(reader, identifier) for identifier in (*messages, *earlier)}
     return (
-        all(message.changeable(seen, case, identifier) == group for identifier in statuses)
+        all(message.changeable(reader, context, identifier) == group for identifier in statuses)
         and not any(status.withdrawn for status in statuses.values())
         and all(statuses[identifier].partly or not statuses[identifier].piece for identifier in messages)
-        and all(statuses[identifier].piece for identifier in context)
+        and all(statuses[identifier].piece for identifier in earlier)
     )
 
 
-def name_piece(seen: StateReader, group: str, first: str) -> str:
+def name_piece(reader: StateReader, group: str, first: str) -> str:
     """Return the id of a piece's first message; with the version of its group if that message was read before."""
-    found = seen.stream(group)
-    return f"{first}.{found.head.version}" if found and _get_status(seen, first).seen_by else first
+    found = reader.stream(group)
+    return f"{first}.{found.head.version}" if found and _get_status(reader, first).seen_by else first
 
 
 def get_first_message(piece: str) -> str:
@@ -50,75 +50,75 @@ def get_first_message(piece: str) -> str:
     return piece.partition(".")[0]
 
 
-def mark_read(seen: StateReader, group: str, identifier: str, **outcome: Any) -> Draft:
+def mark_read(reader: StateReader, group: str, identifier: str, **outcome: Any) -> Draft:
     """Return the fact with a message's new reading. It names again the pieces that have seen the message."""
-    earlier = [*_get_status(seen, identifier).seen_by]
+    earlier = [*_get_status(reader, identifier).seen_by]
     seen_by = earlier and [*earlier, *filter(None, [outcome.get("piece")])]
     return Draft(group, message.entry(identifier), MessageRead(**outcome, **nonempty(seen_by=seen_by)))
 
 
-def mark_seen(seen: StateReader, group: str, identifier: str, piece: str) -> Draft:
+def mark_seen(reader: StateReader, group: str, identifier: str, piece: str) -> Draft:
     """Return the fact that a message, which stays read as it was, was the context of a piece."""
-    status = _get_status(seen, identifier)
+    status = _get_status(reader, identifier)
     payload = MessageRead(piece=status.piece, seen_by=[*status.seen_by, piece], **nonempty(partly=status.partly))
     return Draft(group, message.entry(identifier), payload)
 
 
-def find_learned(seen: StateReader, pieces: Iterable[str]) -> list[str]:
+def find_learned(reader: StateReader, pieces: Iterable[str]) -> list[str]:
     """Return the streams of the memories of these pieces."""
-    return [row.stream for piece in pieces for row in seen.list_owned(memory.piece_mark(seen, piece), _MEMORIES)]
+    return [row.stream for piece in pieces for row in reader.list_owned(memory.piece_mark(reader, piece), _MEMORIES)]
 
 
-def unread_after_erasure(seen: StateReader, case: DecisionContext, group: str, erased: str) -> list[Draft]:
+def unread_after_erasure(reader: StateReader, context: DecisionContext, group: str, erased: str) -> list[Draft]:
     """Return the facts that make the messages unread whose memories are erased with this one."""
-    return _unread_others(seen, case, group, {erased}, {"removed"}, lambda _: True)
+    return _unread_others(reader, context, group, {erased}, {"removed"}, lambda _: True)
 
 
 def unread_after_withdrawal(
-    seen: StateReader, case: DecisionContext, group: str, withdrawn: Collection[str]
+    reader: StateReader, context: DecisionContext, group: str, withdrawn: Collection[str]
 ) -> list[Draft]:
     """Return the facts that make the messages unread whose memories are undone with these."""
-    return _unread_others(seen, case, group, withdrawn, {"removed", "undone"}, lambda status: not status.withdrawn)
+    return _unread_others(reader, context, group, withdrawn, {"removed", "undone"}, lambda status: not status.withdrawn)
 
 
 def _unread_others(
-    seen: StateReader,
-    case: DecisionContext,
+    reader: StateReader,
+    context: DecisionContext,
     group: str,
     gone: Collection[str],
     no_loss: Collection[str],
     wanted: Callable[[Status], bool],
 ) -> list[Draft]:
     """A memory that was retired for a reason in `no_loss` is not to be learned again."""
-    if not case.rules.relearning:
+    if not context.rules.relearning:
         return []
-    pieces = {piece: at for identifier in gone for piece, at in _get_status(seen, identifier).seen_by.items()}
+    pieces = {piece: at for identifier in gone for piece, at in _get_status(reader, identifier).seen_by.items()}
     drafts = []
     for piece, version in pieces.items():
-        lost = (memory.live(seen, name) for name in find_learned(seen, [piece]))
+        lost = (memory.live(reader, name) for name in find_learned(reader, [piece]))
         if any(state and state.retired not in no_loss for state in lost):
             drafts += [
-                mark_read(seen, group, identifier, unread=True)
-                for identifier in _find_messages(seen, group, piece, version)
+                mark_read(reader, group, identifier, unread=True)
+                for identifier in _find_messages(reader, group, piece, version)
                 if identifier not in gone
-                and wanted(_get_status(seen, identifier))
-                and _has_room(seen, group, identifier)
+                and wanted(_get_status(reader, identifier))
+                and _has_room(reader, group, identifier)
             ]
     return drafts
 
 
-def _find_messages(seen: StateReader, group: str, piece: str, version: int) -> list[str]:
+def _find_messages(reader: StateReader, group: str, piece: str, version: int) -> list[str]:
     """Return the messages that are read in a piece. One command has written its facts, so they lie around `version`."""
     reach = PIECE_LIMIT + CONTEXT_LIMIT
-    near = seen.written_versions(group, range(max(0, version - reach), version + reach))
+    near = reader.written_versions(group, range(max(0, version - reach), version + reach))
     ids = dict.fromkeys(message.message_of(fact.subject) for fact in sorted(near))
-    return [identifier for identifier in ids if _get_status(seen, identifier).piece == piece]
+    return [identifier for identifier in ids if _get_status(reader, identifier).piece == piece]
 
 
-def _has_room(seen: StateReader, group: str, identifier: str) -> bool:
-    facts = seen.list_facts(group, message.entry(identifier), message.FACT_LIMIT)
+def _has_room(reader: StateReader, group: str, identifier: str) -> bool:
+    facts = reader.list_facts(group, message.entry(identifier), message.FACT_LIMIT)
     return len(facts) < message.FACT_LIMIT - _SPARE_FACTS
 
 
-def _get_status(seen: StateReader, identifier: str) -> Status:
-    return message.read_status(seen, message.entry(identifier)) or Status()
+def _get_status(reader: StateReader, identifier: str) -> Status:
+    return message.read_status(reader, message.entry(identifier)) or Status()

@@ -51,39 +51,39 @@ class RetireExpired(Command):
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
-def retire(seen: StateReader, case: DecisionContext, command: RetireMemory) -> Decision:
+def retire(reader: StateReader, context: DecisionContext, command: RetireMemory) -> Decision:
     """Retire a current memory. What it had replaced stays replaced."""
-    name = stream(case.tenant, "memory", command.target.memory)
-    if memory.current(seen, name, case.now) is None:
+    name = stream(context.tenant, "memory", command.target.memory)
+    if memory.current(reader, name, context.now) is None:
         return memory.reject_missing()
     draft = Draft(name, own_id(name), MemoryRetired(why="removed"))
-    return memory.lost_update(seen, name, command.target.expected) or [draft]
+    return memory.lost_update(reader, name, command.target.expected) or [draft]
 
 
-def retire_expired(seen: StateReader, case: DecisionContext, command: RetireExpired) -> Decision:
+def retire_expired(reader: StateReader, context: DecisionContext, command: RetireExpired) -> Decision:
     """Retire a memory that has expired both by the cutoff and by the log's own time."""
-    name = stream(case.tenant, "memory", command.target.memory)
-    state = memory.live(seen, name)
+    name = stream(context.tenant, "memory", command.target.memory)
+    state = memory.live(reader, name)
     if state is None or state.retired:
         return memory.reject_missing()
-    if state.is_current(min(command.target.cutoff, case.now)):
+    if state.is_current(min(command.target.cutoff, context.now)):
         return Rejected(Reason.NOT_DUE, "this memory has not expired by the cutoff")
     return [Draft(name, own_id(name), MemoryRetired(why="expired"))]
 
 
-def restore(seen: StateReader, case: DecisionContext, command: RestoreMemory) -> Decision:
+def restore(reader: StateReader, context: DecisionContext, command: RestoreMemory) -> Decision:
     """Restore a memory. An expiry that has passed is dropped; a successor stays current beside it."""
-    name = stream(case.tenant, "memory", command.target.memory)
-    state = memory.live(seen, name)
-    if state is None or state.is_current(case.now):
+    name = stream(context.tenant, "memory", command.target.memory)
+    state = memory.live(reader, name)
+    if state is None or state.is_current(context.now):
         return Rejected(Reason.NOT_FOUND, "there is no retired memory with this id")
-    if refusal := memory.lost_update(seen, name, command.target.expected):
+    if refusal := memory.lost_update(reader, name, command.target.expected):
         return refusal
-    if holder := memory.find_by_key(seen, state.key, case.now):
+    if holder := memory.find_by_key(reader, state.key, context.now):
         return key_taken(holder)
-    kept = lineage.has_successor(lineage.read_members(seen, state.lineage), name)
-    restored = MemoryRestored(**nonempty(kept=kept, expires=state.expires > case.now and to_text(state.expires)))
-    settled = lineage.settle_lineages(seen, {name: memory.apply_change(state, restored)})
+    kept = lineage.has_successor(lineage.read_members(reader, state.lineage), name)
+    restored = MemoryRestored(**nonempty(kept=kept, expires=state.expires > context.now and to_text(state.expires)))
+    settled = lineage.settle_lineages(reader, {name: memory.apply_change(state, restored)})
     return [Draft(name, own_id(name), restored), *settled]
 
 

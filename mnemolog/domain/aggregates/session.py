@@ -147,35 +147,35 @@ def sequence_of(subject: str) -> int:
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def evolve(seen: StateReader, state: SessionState | None, fact: Fact, delta: Delta) -> SessionState | Ended:
+def evolve(reader: StateReader, state: SessionState | None, fact: Fact, delta: Delta) -> SessionState | Ended:
     """Return the session after one more fact, and index its deduplication key and its events' tokens."""
     state = state or SessionState()
     match fact.payload:
         case SessionCreated() as created:
-            key = _mark_key(seen, created.space, created.deduplication_key)
+            key = _mark_key(reader, created.space, created.deduplication_key)
             if key:
                 delta.keys[key] = own_id(fact.stream)
-            delta.owned[make_space_mark(seen, created.space), fact.ordinal] = Owned(
+            delta.owned[make_space_mark(reader, created.space), fact.ordinal] = Owned(
                 fact.ordinal, fact.stream, fact.subject
             )
             return state._replace(
                 ordinal=fact.ordinal,
                 space=created.space,
-                participants=tuple(seen.mark("participant", person) for person in created.participants),
+                participants=tuple(reader.mark("participant", person) for person in created.participants),
                 key=key,
                 version=1,
                 created=fact.time,
-                strategies=fold_strategies(seen, created.lifecycle_strategies),
+                strategies=fold_strategies(reader, created.lifecycle_strategies),
             )
         case SessionUpdated(version=version) as change:
             if "lifecycle_strategies" in change.model_fields_set:
-                state = state._replace(strategies=fold_strategies(seen, change.lifecycle_strategies), timers=())
+                state = state._replace(strategies=fold_strategies(reader, change.lifecycle_strategies), timers=())
             return state._replace(version=version)
         case SessionDeleted():
-            free(seen, state.key, fact, delta)
+            free(reader, state.key, fact, delta)
             return state._replace(key=b"", deleted=True, hidden=fact.time)
         case EventAppended() | EventUpdated() | EventDeleted():
-            return _evolve_event(seen, state, fact, delta)
+            return _evolve_event(reader, state, fact, delta)
         case StrategyExecuted(type=executed):
             return state._replace(fired=(*state.fired, executed))
         case StrategyRearmed(type=put_off, due=due):
@@ -184,12 +184,12 @@ def evolve(seen: StateReader, state: SessionState | None, fact: Fact, delta: Del
         case ExtractionCompleted():
             return state._replace(extracted=True)
         case SessionErased() as erased:
-            return _evolve_erased(seen, state, fact, erased, delta)
+            return _evolve_erased(reader, state, fact, erased, delta)
         case _:
             return state
 
 
-def _evolve_event(seen: StateReader, state: SessionState, fact: Fact, delta: Delta) -> SessionState:
+def _evolve_event(reader: StateReader, state: SessionState, fact: Fact, delta: Delta) -> SessionState:
     sequence = sequence_of(fact.subject)
     if isinstance(fact.payload, EventAppended):
         tokens = fact.payload.tokens
@@ -200,7 +200,7 @@ def _evolve_event(seen: StateReader, state: SessionState, fact: Fact, delta: Del
             tokens=state.tokens + tokens,
             last_event=fact.time,
         )
-    before = seen.token(fact.stream, sequence)
+    before = reader.token(fact.stream, sequence)
     match fact.payload:
         case EventUpdated() as change if before is not None:
             tokens = change.tokens if "body" in change.model_fields_set else before.tokens
@@ -214,16 +214,16 @@ def _evolve_event(seen: StateReader, state: SessionState, fact: Fact, delta: Del
 
 
 def _evolve_erased(
-    seen: StateReader, state: SessionState, fact: Fact, erased: SessionErased, delta: Delta
+    reader: StateReader, state: SessionState, fact: Fact, erased: SessionErased, delta: Delta
 ) -> SessionState | Ended:
     for gone in erased.took:
         if gone.subject.startswith("event/"):
             delta.tokens[fact.stream, sequence_of(gone.subject)] = None
     if fact.subject == own_id(fact.stream):
         # A range of the whole session: its creation was erased, too, and every replay must give the same state.
-        free(seen, state.key, fact, delta)
+        free(reader, state.key, fact, delta)
         if state.space:
-            delta.owned[make_space_mark(seen, state.space), state.ordinal] = None
+            delta.owned[make_space_mark(reader, state.space), state.ordinal] = None
         state = SessionState(deleted=True)
     if erased.ended:
         return Ended()
@@ -238,100 +238,100 @@ def _evolve_erased(
     )
 
 
-def _mark_key(seen: StateReader, space: str, key: str | None) -> bytes:
-    return seen.mark("session", space, key) if key is not None else b""
+def _mark_key(reader: StateReader, space: str, key: str | None) -> bytes:
+    return reader.mark("session", space, key) if key is not None else b""
 
 
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-def create(seen: StateReader, case: DecisionContext, command: CreateSession) -> Decision:
+def create(reader: StateReader, context: DecisionContext, command: CreateSession) -> Decision:
     """Create a session in a space of the caller; no other live session of the space may have its deduplication key."""
     (new,) = command.parts
-    if not readable_space(seen, case, command.target):
+    if not readable_space(reader, context, command.target):
         return no_space()
-    key = _mark_key(seen, command.target.space, new.deduplication_key)
-    if key and (existing := seen.key(key)):
+    key = _mark_key(reader, command.target.space, new.deduplication_key)
+    if key and (existing := reader.key(key)):
         detail = "another session of this space has this deduplication key; use that one or choose another key"
         return Rejected(Reason.KEY_TAKEN, detail, existing)
-    strategies = new.lifecycle_strategies or [default(case.rules)]
-    if refused := refusal(seen, None, strategies, case.rules):
+    strategies = new.lifecycle_strategies or [default(context.rules)]
+    if refused := refusal(reader, None, strategies, context.rules):
         return refused
-    identifier = case.new_id(0)
+    identifier = context.new_id(0)
     body = dump_given(new) | {"lifecycle_strategies": strategies}
     payload = SessionCreated(space=command.target.space, **body)
-    return [Draft(stream(case.tenant, "session", identifier), identifier, payload, part=0)]
+    return [Draft(stream(context.tenant, "session", identifier), identifier, payload, part=0)]
 
 
-def update(seen: StateReader, case: DecisionContext, command: UpdateSession) -> Decision:
+def update(reader: StateReader, context: DecisionContext, command: UpdateSession) -> Decision:
     """Change a session if its version is the expected one; each accepted change makes the version one higher."""
     (change,) = command.parts
-    state = find_visible_session(seen, case, command.target)
+    state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
     expected = command.target.version
     if expected is not None and expected != state.version:
         detail = f"Session version mismatch: expected {expected}, current {state.version}"
         return Rejected(Reason.VERSION_MISMATCH, detail)
-    if change.lifecycle_strategies and (refused := refusal(seen, state, change.lifecycle_strategies, case.rules)):
+    if change.lifecycle_strategies and (refused := refusal(reader, state, change.lifecycle_strategies, context.rules)):
         return refused
     payload = SessionUpdated(version=state.version + 1, **dump_given(change))
-    name = _name_stream(case, command.target)
+    name = _name_stream(context, command.target)
     draft = Draft(name, command.target.session, payload, part=0)
     if change.lifecycle_strategies:
-        state = state._replace(strategies=fold_strategies(seen, change.lifecycle_strategies))
+        state = state._replace(strategies=fold_strategies(reader, change.lifecycle_strategies))
     return [draft, *draft_executions(name, find_due_by_count(state, state.events, state.tokens))]
 
 
-def delete(seen: StateReader, case: DecisionContext, command: DeleteSession) -> Decision:
+def delete(reader: StateReader, context: DecisionContext, command: DeleteSession) -> Decision:
     """Hide a session by one fact, even if it has many events."""
-    state = find_visible_session(seen, case, command.target)
+    state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
-    return [Draft(_name_stream(case, command.target), command.target.session, SessionDeleted())]
+    return [Draft(_name_stream(context, command.target), command.target.session, SessionDeleted())]
 
 
-def append(seen: StateReader, case: DecisionContext, command: AppendEvents) -> Decision:
+def append(reader: StateReader, context: DecisionContext, command: AppendEvents) -> Decision:
     """Append all events with consecutive sequence ids, or none of them."""
-    state = find_visible_session(seen, case, command.target)
+    state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
-    if refused := _refuse_foreign_emitter(seen, state, (event.emitter for event in command.parts)):
+    if refused := _refuse_foreign_emitter(reader, state, (event.emitter for event in command.parts)):
         return refused
-    name = _name_stream(case, command.target)
-    tokens = [_count_body_tokens(event.body, case.rules) for event in command.parts]
+    name = _name_stream(context, command.target)
+    tokens = [_count_body_tokens(event.body, context.rules) for event in command.parts]
     drafts = [_draft_event(name, state.next + i, event, i, tokens[i]) for i, event in enumerate(command.parts)]
     return drafts + draft_executions(
         name, find_due_by_count(state, state.events + len(drafts), state.tokens + sum(tokens))
     )
 
 
-def change_events(seen: StateReader, case: DecisionContext, command: UpdateEvents) -> Decision:
+def change_events(reader: StateReader, context: DecisionContext, command: UpdateEvents) -> Decision:
     """Change all events or none of them; each must still have the token that the caller saw."""
-    state = find_visible_session(seen, case, command.target)
+    state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
-    name = _name_stream(case, command.target)
+    name = _name_stream(context, command.target)
     for change in command.parts:
-        if refused := _check_changeable(seen.token(name, change.sequence_id), change):
+        if refused := _check_changeable(reader.token(name, change.sequence_id), change):
             return refused
-    if refused := _refuse_foreign_emitter(seen, state, (c.emitter for c in command.parts if c.emitter)):
+    if refused := _refuse_foreign_emitter(reader, state, (c.emitter for c in command.parts if c.emitter)):
         return refused
-    drafts = [_draft_event_update(name, change, i, case.rules) for i, change in enumerate(command.parts)]
+    drafts = [_draft_event_update(name, change, i, context.rules) for i, change in enumerate(command.parts)]
     more = 0
     for change in command.parts:
-        if "body" in change.model_fields_set and (token := seen.token(name, change.sequence_id)):
-            more += _count_body_tokens(change.body, case.rules) - token.tokens
+        if "body" in change.model_fields_set and (token := reader.token(name, change.sequence_id)):
+            more += _count_body_tokens(change.body, context.rules) - token.tokens
     return drafts + draft_executions(name, find_due_by_count(state, state.events, state.tokens + more))
 
 
-def delete_event(seen: StateReader, case: DecisionContext, command: DeleteEvent) -> Decision:
+def delete_event(reader: StateReader, context: DecisionContext, command: DeleteEvent) -> Decision:
     """Hide one event; its sequence id stays used."""
-    state = find_visible_session(seen, case, command.target)
+    state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
-    name = _name_stream(case, command.target)
-    token = seen.token(name, command.target.sequence)
+    name = _name_stream(context, command.target)
+    token = reader.token(name, command.target.sequence)
     if token is None or not token.live:
         return _reject_missing_event(command.target.sequence)
     return [Draft(name, entry(command.target.sequence), EventDeleted())]
@@ -345,15 +345,17 @@ def draft_executions(name: str, kinds: Iterable[str]) -> list[Draft]:
     return drafts
 
 
-def _name_stream(case: DecisionContext, target: SessionTarget) -> str:
-    return stream(case.tenant, "session", target.session)
+def _name_stream(context: DecisionContext, target: SessionTarget) -> str:
+    return stream(context.tenant, "session", target.session)
 
 
-def find_visible_session(seen: StateReader, case: DecisionContext, target: SessionTarget) -> SessionState | Rejected:
+def find_visible_session(
+    reader: StateReader, context: DecisionContext, target: SessionTarget
+) -> SessionState | Rejected:
     """Return the session if the caller owns its space and neither is hidden, otherwise a rejection."""
-    if not readable_space(seen, case, target):
+    if not readable_space(reader, context, target):
         return no_space()
-    found = seen.stream(_name_stream(case, target))
+    found = reader.stream(_name_stream(context, target))
     if found is None or not isinstance(found.body, SessionState):
         return no_session()
     if found.body.deleted or found.body.space != target.space:
@@ -361,9 +363,9 @@ def find_visible_session(seen: StateReader, case: DecisionContext, target: Sessi
     return found.body
 
 
-def _refuse_foreign_emitter(seen: StateReader, state: SessionState, emitters: Iterable[Emitter]) -> Rejected | None:
+def _refuse_foreign_emitter(reader: StateReader, state: SessionState, emitters: Iterable[Emitter]) -> Rejected | None:
     users = {emitter.id for emitter in emitters if emitter.type == "user"}
-    if all(user is not None and seen.mark("participant", user) in state.participants for user in users):
+    if all(user is not None and reader.mark("participant", user) in state.participants for user in users):
         return None
     return Rejected(
         Reason.NOT_PARTICIPANT, "an emitter of type 'user' must have the id of a participant of the session"

@@ -135,77 +135,77 @@ class SpaceErased(ranges.Erased):
 # ---- fold ------------------------------------------------------------------------------------------------------------
 
 
-def evolve(seen: StateReader, state: SpaceState | None, fact: Fact, delta: Delta) -> SpaceState | Ended:
+def evolve(reader: StateReader, state: SpaceState | None, fact: Fact, delta: Delta) -> SpaceState | Ended:
     """Return the space after one more fact, and index its deduplication key."""
     state = state or SpaceState()
     match fact.payload:
         case SpaceCreated(user=user, deduplication_key=text):
-            key = key_mark(seen, fact.tenant, user, text)
+            key = key_mark(reader, fact.tenant, user, text)
             if key:
                 delta.keys[key] = own_id(fact.stream)
-            return SpaceState(owner=seen.mark("user", fact.tenant, user), key=key)
+            return SpaceState(owner=reader.mark("user", fact.tenant, user), key=key)
         case SpaceDeleted():
-            free(seen, state.key, fact, delta)
+            free(reader, state.key, fact, delta)
             return state._replace(key=b"", deleted=True, hidden=fact.time)
         case SpaceErased(ended=ended):
-            free(seen, state.key, fact, delta)
+            free(reader, state.key, fact, delta)
             return Ended() if ended else SpaceState(deleted=True)
         case _:
             return state
 
 
-def free(seen: StateReader, key: bytes, fact: Fact, delta: Delta) -> None:
+def free(reader: StateReader, key: bytes, fact: Fact, delta: Delta) -> None:
     """Free a deduplication key, unless another space has it now: the fact that freed it may have been erased."""
-    if key and seen.key(key) == own_id(fact.stream):
+    if key and reader.key(key) == own_id(fact.stream):
         delta.keys[key] = None
 
 
-def make_space_mark(seen: StateReader, space: str) -> bytes:
+def make_space_mark(reader: StateReader, space: str) -> bytes:
     """Return the mark by which the state finds a space's sessions."""
-    return seen.mark("inside", space)
+    return reader.mark("inside", space)
 
 
-def key_mark(seen: StateReader, tenant: str, user: str, key: str | None) -> bytes:
+def key_mark(reader: StateReader, tenant: str, user: str, key: str | None) -> bytes:
     """Return the mark of a space's deduplication key, empty if it has none."""
-    return seen.mark("space", tenant, user, key) if key is not None else b""
+    return reader.mark("space", tenant, user, key) if key is not None else b""
 
 
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-def create(seen: StateReader, case: DecisionContext, command: CreateSpace) -> Decision:
+def create(reader: StateReader, context: DecisionContext, command: CreateSpace) -> Decision:
     """Create a space; no other live space of the user may have its deduplication key."""
     (new,) = command.parts
-    key = key_mark(seen, case.tenant, command.target.user, new.deduplication_key)
-    if key and (existing := seen.key(key)):
+    key = key_mark(reader, context.tenant, command.target.user, new.deduplication_key)
+    if key and (existing := reader.key(key)):
         detail = "another memory space of this user has this deduplication key; use that one or choose another key"
         return Rejected(Reason.KEY_TAKEN, detail, existing)
-    identifier = case.new_id(0)
+    identifier = context.new_id(0)
     payload = SpaceCreated(user=command.target.user, **dump_given(new))
-    return [Draft(stream(case.tenant, "space", identifier), identifier, payload, part=0)]
+    return [Draft(stream(context.tenant, "space", identifier), identifier, payload, part=0)]
 
 
-def update(seen: StateReader, case: DecisionContext, command: UpdateSpace) -> Decision:
+def update(reader: StateReader, context: DecisionContext, command: UpdateSpace) -> Decision:
     """Change a space; the last writer of a field wins."""
-    if not readable_space(seen, case, command.target):
+    if not readable_space(reader, context, command.target):
         return no_space()
     payload = SpaceUpdated(**dump_given(command.parts[0]))
-    return [Draft(stream(case.tenant, "space", command.target.space), command.target.space, payload, part=0)]
+    return [Draft(stream(context.tenant, "space", command.target.space), command.target.space, payload, part=0)]
 
 
-def delete(seen: StateReader, case: DecisionContext, command: DeleteSpace) -> Decision:
+def delete(reader: StateReader, context: DecisionContext, command: DeleteSpace) -> Decision:
     """Hide a space by one fact, even if it has many sessions."""
-    if not readable_space(seen, case, command.target):
+    if not readable_space(reader, context, command.target):
         return no_space()
-    return [Draft(stream(case.tenant, "space", command.target.space), command.target.space, SpaceDeleted())]
+    return [Draft(stream(context.tenant, "space", command.target.space), command.target.space, SpaceDeleted())]
 
 
-def readable_space(seen: StateReader, case: DecisionContext, target: InSpace) -> bool:
+def readable_space(reader: StateReader, context: DecisionContext, target: InSpace) -> bool:
     """Tell whether a space exists and belongs to this user of this tenant."""
-    found = seen.stream(stream(case.tenant, "space", target.space))
+    found = reader.stream(stream(context.tenant, "space", target.space))
     if found is None or not isinstance(found.body, SpaceState) or found.body.deleted:
         return False
-    return found.body.owner == seen.mark("user", case.tenant, target.user)
+    return found.body.owner == reader.mark("user", context.tenant, target.user)
 
 
 def no_space() -> Rejected:

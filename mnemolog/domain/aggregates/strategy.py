@@ -95,12 +95,12 @@ def default(rules: Rules) -> dict[str, Any]:
     return {"type": "soft_delete", "trigger": {"ttl": rules.default_ttl}}
 
 
-def fold_strategies(seen: StateReader, strategies: Sequence[dict[str, Any]]) -> tuple[Strategy, ...]:
+def fold_strategies(reader: StateReader, strategies: Sequence[dict[str, Any]]) -> tuple[Strategy, ...]:
     """Return what the state stores of these strategies."""
     out = []
     for strategy in strategies:
         ((trigger, limit),) = ((k, v) for k, v in strategy["trigger"].items() if v is not None)
-        mark = seen.mark("strategy", canonical_json.canonical(strategy).decode())
+        mark = reader.mark("strategy", canonical_json.canonical(strategy).decode())
         hides = (strategy.get("opts") or {}).get("softDelete") is not False
         out.append(Strategy(strategy["type"], trigger, int(limit), mark, hides))
     return tuple(out)
@@ -136,10 +136,10 @@ def is_hiding(state: SessionState, kind: str) -> bool:
 
 
 def refusal(
-    seen: StateReader, state: SessionState | None, new: Sequence[dict[str, Any]], rules: Rules
+    reader: StateReader, state: SessionState | None, new: Sequence[dict[str, Any]], rules: Rules
 ) -> Rejected | None:
     """Return a rejection if these strategies cannot replace the session's: `never` is off, or one was executed."""
-    wanted = fold_strategies(seen, new)
+    wanted = fold_strategies(reader, new)
     had = state.strategies if state else ()
     unending = {s.type for s in had if s.trigger == "never"}
     if not rules.never_allowed and any(s.trigger == "never" and s.type not in unending for s in wanted):

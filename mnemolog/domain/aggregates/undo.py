@@ -78,42 +78,45 @@ class Undo(Command):
     parts: Annotated[tuple[Step, ...], Field(strict=False, min_length=1, max_length=BATCH_LIMIT)]
 
 
-def undo(seen: StateReader, case: DecisionContext, command: Undo) -> Decision:
+def undo(reader: StateReader, context: DecisionContext, command: Undo) -> Decision:
     """Write one fact for each step, then those that bring lineages in order."""
-    owner = memory.owner_mark(seen, case.tenant, command.target.agent, command.target.invoker)
+    owner = memory.owner_mark(reader, context.tenant, command.target.agent, command.target.invoker)
     changed: dict[str, MemoryState] = {}
     drafts: list[Draft] = []
     for nth, step in enumerate(command.parts):
         if isinstance(step, SetWithdrawn):
-            subject, group = message.entry(step.message), _find_group(seen, case, owner, step)
+            subject = message.entry(step.message)
+            group = _find_group(reader, context, owner, step)
             if group is None or any(draft.subject == subject for draft in drafts):
                 return Rejected(Reason.VERSION_MISMATCH, "this message is gone, or cannot be changed so", step.message)
             kind = message.MessageWithdrawn if step.withdrawn else message.MessageReinstated
             drafts.append(Draft(group, subject, kind(undo=command.target.undo), part=nth))
             continue
-        name = stream(case.tenant, "memory", step.memory)
-        state = changed.get(name) or memory.live(seen, name)
+        name = stream(context.tenant, "memory", step.memory)
+        state = changed.get(name) or memory.live(reader, name)
         if state is None or state.owner != owner:
             return memory.reject_missing()
-        if refusal := memory.lost_update(seen, name, step.expected):
+        if refusal := memory.lost_update(reader, name, step.expected):
             return refusal
         payload = make_payload(step, state, command.target.undo)
         changed[name] = memory.apply_change(state, payload)
         drafts.append(Draft(name, step.memory, payload, part=nth))
     for name in changed:
-        if holder := _find_rival(seen, case, changed, name):
+        if holder := _find_rival(reader, context, changed, name):
             return key_taken(holder)
-    return [*drafts, *lineage.settle_lineages(seen, changed), *_unread_others(seen, case, drafts)]
+    return [*drafts, *lineage.settle_lineages(reader, changed), *_unread_others(reader, context, drafts)]
 
 
-def _unread_others(seen: StateReader, case: DecisionContext, drafts: list[Draft]) -> list[Draft]:
+def _unread_others(reader: StateReader, context: DecisionContext, drafts: list[Draft]) -> list[Draft]:
     """Return the facts that make messages unread which were read together with a withdrawn one."""
     withdrawn: dict[str, list[str]] = {}
     for draft in drafts:
         if isinstance(draft.payload, message.MessageWithdrawn):
             withdrawn.setdefault(draft.stream, []).append(message.message_of(draft.subject))
     return [
-        fact for group, ids in withdrawn.items() for fact in readings.unread_after_withdrawal(seen, case, group, ids)
+        fact
+        for group, ids in withdrawn.items()
+        for fact in readings.unread_after_withdrawal(reader, context, group, ids)
     ]
 
 
@@ -131,22 +134,24 @@ def make_payload(step: SetText | SetStanding, state: MemoryState, undo_id: str) 
             return MemoryRestored(undo=undo_id, **rare)
 
 
-def _find_group(seen: StateReader, case: DecisionContext, owner: bytes, step: SetWithdrawn) -> str | None:
+def _find_group(reader: StateReader, context: DecisionContext, owner: bytes, step: SetWithdrawn) -> str | None:
     """Return the stream of the step's message, if it is the owner's and the step changes it."""
-    name = message.changeable(seen, case, step.message)
-    found = seen.stream(name) if name else None
-    status = message.read_status(seen, message.entry(step.message)) or message.Status()
+    name = message.changeable(reader, context, step.message)
+    found = reader.stream(name) if name else None
+    status = message.read_status(reader, message.entry(step.message)) or message.Status()
     owned = found and isinstance(found.body, GroupState) and found.body.owner == owner
     return name if owned and status.withdrawn != step.withdrawn else None
 
 
-def _find_rival(seen: StateReader, case: DecisionContext, changed: dict[str, MemoryState], name: str) -> str | None:
+def _find_rival(
+    reader: StateReader, context: DecisionContext, changed: dict[str, MemoryState], name: str
+) -> str | None:
     """Return another memory that would be current under the same key."""
     key = changed[name].key
-    if not key or not changed[name].is_current(case.now):
+    if not key or not changed[name].is_current(context.now):
         return None
-    holder = memory.find_by_key(seen, key, case.now)
+    holder = memory.find_by_key(reader, key, context.now)
     if holder is not None and holder not in changed:
         return holder
-    rivals = (other for other, state in changed.items() if state.key == key and state.is_current(case.now))
+    rivals = (other for other, state in changed.items() if state.key == key and state.is_current(context.now))
     return next((other for other in rivals if other != name), None)

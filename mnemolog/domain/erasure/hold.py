@@ -26,17 +26,19 @@ _SESSIONS = 10_000
 """The most sessions of a space that are searched for participants under a legal hold."""
 
 
-def refusal(seen: StateReader, case: DecisionContext, command: Command) -> Rejected | None:
+def refusal(reader: StateReader, context: DecisionContext, command: Command) -> Rejected | None:
     """Return a rejection if the command deletes data under a legal hold, otherwise None."""
     about = _find_deletion_target(command)
-    if about is None or not seen.list_owned(make_hold_mark(seen, case.slot), 1):
+    if about is None or not reader.list_owned(make_hold_mark(reader, context.slot), 1):
         return None
     if isinstance(command, owner.EraseOwner | message.DeleteConversation):
-        marks = iter([memory.owner_mark(seen, case.tenant, command.target.agent, command.target.invoker)])
+        marks = iter([memory.owner_mark(reader, context.tenant, command.target.agent, command.target.invoker)])
     else:
-        marks = _compute_marks(seen, case, *about)
+        marks = _compute_marks(reader, context, *about)
     return (
-        is_held() if any(seen.list_owned(make_hold_mark(seen, case.slot, mark), 1) for mark in marks if mark) else None
+        is_held()
+        if any(reader.list_owned(make_hold_mark(reader, context.slot, mark), 1) for mark in marks if mark)
+        else None
     )
 
 
@@ -69,22 +71,22 @@ def _find_deletion_target(command: Command) -> tuple[str, str] | None:  # noqa: 
             return None
 
 
-def _compute_marks(seen: StateReader, case: DecisionContext, kind: str, identifier: str) -> Iterator[bytes]:
+def _compute_marks(reader: StateReader, context: DecisionContext, kind: str, identifier: str) -> Iterator[bytes]:
     """Yield the marks of the people whose data it is: the owner, the user of a space, or participants."""
-    name = seen.group_of(identifier) if kind == "message" else stream(case.tenant, kind, identifier)  # type: ignore[arg-type]
-    found = seen.stream(name) if name else None
+    name = reader.group_of(identifier) if kind == "message" else stream(context.tenant, kind, identifier)  # type: ignore[arg-type]
+    found = reader.stream(name) if name else None
     match found.body if found else None:
         case MemoryState(owner=mark) | GroupState(owner=mark):
             yield mark
         case SessionState(participants=people, space=parent):
             yield from people
-            above = seen.stream(stream(case.tenant, "space", parent))
+            above = reader.stream(stream(context.tenant, "space", parent))
             if above and isinstance(above.body, SpaceState):
                 yield above.body.owner
         case SpaceState(owner=mark):
             yield mark
-            for row in seen.list_owned(space.make_space_mark(seen, identifier), _SESSIONS):
-                session = seen.stream(row.stream)
+            for row in reader.list_owned(space.make_space_mark(reader, identifier), _SESSIONS):
+                session = reader.stream(row.stream)
                 if session and isinstance(session.body, SessionState):
                     yield from session.body.participants
         case _:

@@ -16,64 +16,64 @@ from mnemolog.domain.values.schema import nonempty
 from mnemolog.domain.values.streams import own_id, stream
 
 
-def delete(seen: StateReader, case: DecisionContext, command: DeleteMemory) -> Decision:
+def delete(reader: StateReader, context: DecisionContext, command: DeleteMemory) -> Decision:
     """Erase a memory, current or retired."""
-    name = stream(case.tenant, "memory", command.target.memory)
-    if memory.live(seen, name) is None:
+    name = stream(context.tenant, "memory", command.target.memory)
+    if memory.live(reader, name) is None:
         return memory.reject_missing()
-    return memory.lost_update(seen, name, command.target.expected) or purge(seen, case, name)
+    return memory.lost_update(reader, name, command.target.expected) or purge(reader, context, name)
 
 
-def purge(seen: StateReader, case: DecisionContext, name: str, *, alone: bool = False) -> Decision:
+def purge(reader: StateReader, context: DecisionContext, name: str, *, alone: bool = False) -> Decision:
     """Erase a memory, and unless `alone` its predecessors."""
-    state = memory.live(seen, name)
+    state = memory.live(reader, name)
     if state is None:
         return memory.reject_missing()
-    earlier = [] if alone else lineage.find_predecessors(lineage.read_members(seen, state.lineage), name)
-    return purge_many(seen, case, [name, *earlier], ranges.get_erase_limit())
+    earlier = [] if alone else lineage.find_predecessors(lineage.read_members(reader, state.lineage), name)
+    return purge_many(reader, context, [name, *earlier], ranges.get_erase_limit())
 
 
 def purge_many(
-    seen: StateReader, case: DecisionContext, names: Sequence[str], room: int, *, with_source: bool = False
+    reader: StateReader, context: DecisionContext, names: Sequence[str], room: int, *, with_source: bool = False
 ) -> list[Draft]:
     """Erase live memories as long as their facts fit into `room`, and hide the others."""
     drafts = []
     for name in names:
-        cause = nonempty(with_piece=with_source and _get_piece(seen, name))
-        written = seen.list_facts(name, None, room + 1)
+        cause = nonempty(with_piece=with_source and _get_piece(reader, name))
+        written = reader.list_facts(name, None, room + 1)
         if len(written) > room:
             drafts.append(Draft(name, own_id(name), MemoryDeleted(**cause)))
         else:
-            took = ranges.summarize_erased(seen, case, written)
+            took = ranges.summarize_erased(reader, context, written)
             drafts.append(Draft(name, own_id(name), MemoryErased(took=took, ended=True, **cause)))
             room -= len(written)
-    return [*drafts, *lineage.settle_lineages(seen, dict.fromkeys(names))]
+    return [*drafts, *lineage.settle_lineages(reader, dict.fromkeys(names))]
 
 
-def _get_piece(seen: StateReader, name: str) -> str:
-    found = seen.stream(name)
+def _get_piece(reader: StateReader, name: str) -> str:
+    found = reader.stream(name)
     return found.body.piece if found and isinstance(found.body, MemoryState) else ""
 
 
-def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:
+def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of a hidden memory, or a retired one whose grace has passed."""
     target = command.target
-    name = stream(case.tenant, "memory", target.id)
-    found = seen.stream(name)
+    name = stream(context.tenant, "memory", target.id)
+    found = reader.stream(name)
     if found is None or not isinstance(found.body, MemoryState):
         return memory.reject_missing()
-    if memory.live(seen, name) is None:
-        return [erase_first(seen, case, name, ranges.get_erase_limit(target))[0]]
+    if memory.live(reader, name) is None:
+        return [erase_first(reader, context, name, ranges.get_erase_limit(target))[0]]
     if target.cutoff is None or found.body.retired in {"", *memory.SUPERSEDED}:
         return ranges.not_hidden()
-    return ranges.reject_within_grace(case, target, found.head.last) or purge(seen, case, name)
+    return ranges.reject_within_grace(context, target, found.head.last) or purge(reader, context, name)
 
 
-def erase_first(seen: StateReader, case: DecisionContext, name: str, room: int) -> tuple[Draft, int]:
+def erase_first(reader: StateReader, context: DecisionContext, name: str, room: int) -> tuple[Draft, int]:
     """Return the draft that erases a memory's first facts, at most `room`, and their number."""
-    written, all_of_it = ranges.reach(seen, name, None)
+    written, all_of_it = ranges.reach(reader, name, None)
     some = written[:room]
     ended = all_of_it and len(some) == len(written)
-    return Draft(name, own_id(name), MemoryErased(took=ranges.summarize_erased(seen, case, some), ended=ended)), len(
-        some
-    )
+    return Draft(
+        name, own_id(name), MemoryErased(took=ranges.summarize_erased(reader, context, some), ended=ended)
+    ), len(some)

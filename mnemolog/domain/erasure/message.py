@@ -19,70 +19,76 @@ LEARNED_AT_ONCE, _MEMORY_FACTS = 100, 200
 """What one command erases beside messages, so that it stays within `WORK_LIMIT`."""
 
 
-def delete(seen: StateReader, case: DecisionContext, command: DeleteMessage) -> Decision:
+def delete(reader: StateReader, context: DecisionContext, command: DeleteMessage) -> Decision:
     """Erase one message."""
-    return purge(seen, case, command.target.message)
+    return purge(reader, context, command.target.message)
 
 
-def purge(seen: StateReader, case: DecisionContext, identifier: str, *, alone: bool = False) -> Decision:
+def purge(reader: StateReader, context: DecisionContext, identifier: str, *, alone: bool = False) -> Decision:
     """Erase a message, and unless `alone` the memories of the pieces that have seen it."""
-    found = message.find_visible_message(seen, case, identifier)
+    found = message.find_visible_message(reader, context, identifier)
     if found is None:
         return message.reject_missing()
     name, written = found
-    status = message.read_status(seen, message.entry(identifier))
-    erased = erase_messages(seen, case, name, [written] if status else [[fact] for fact in written])
+    status = message.read_status(reader, message.entry(identifier))
+    erased = erase_messages(reader, context, name, [written] if status else [[fact] for fact in written])
     if alone or status is None:
         return [erased]
-    learned = purge_many(seen, case, readings.find_learned(seen, status.seen_by), _MEMORY_FACTS, with_source=True)
-    return [erased, *learned, *readings.unread_after_erasure(seen, case, name, identifier)]
+    learned = purge_many(
+        reader, context, readings.find_learned(reader, status.seen_by), _MEMORY_FACTS, with_source=True
+    )
+    return [erased, *learned, *readings.unread_after_erasure(reader, context, name, identifier)]
 
 
-def delete_conversation(seen: StateReader, case: DecisionContext, command: DeleteConversation) -> Decision:
+def delete_conversation(reader: StateReader, context: DecisionContext, command: DeleteConversation) -> Decision:
     """Erase as much of a conversation as one command may. No message goes before the last learned memory."""
     talk = command.target
-    learned = _find_learned(seen, memory.conversation_mark(seen, case.tenant, talk.agent, talk.invoker, talk.group))
-    drafts = purge_many(seen, case, learned[:LEARNED_AT_ONCE], _MEMORY_FACTS, with_source=True)
-    name = message.group_of(seen, case, talk)
-    if name is not None and len(learned) <= LEARNED_AT_ONCE and (messages := _read_first_messages(seen, name)):
-        drafts.insert(0, erase_messages(seen, case, name, messages))
+    learned = _find_learned(
+        reader, memory.conversation_mark(reader, context.tenant, talk.agent, talk.invoker, talk.group)
+    )
+    drafts = purge_many(reader, context, learned[:LEARNED_AT_ONCE], _MEMORY_FACTS, with_source=True)
+    name = message.group_of(reader, context, talk)
+    if name is not None and len(learned) <= LEARNED_AT_ONCE and (messages := _read_first_messages(reader, name)):
+        drafts.insert(0, erase_messages(reader, context, name, messages))
     return drafts or message.no_conversation()
 
 
-def erase_messages(seen: StateReader, case: DecisionContext, name: str, messages: Sequence[Sequence[Written]]) -> Draft:
+def erase_messages(
+    reader: StateReader, context: DecisionContext, name: str, messages: Sequence[Sequence[Written]]
+) -> Draft:
     """Return the draft that erases some messages of a group, each with all its facts."""
-    found = seen.stream(name)
+    found = reader.stream(name)
     state = found.body if found and isinstance(found.body, GroupState) else GroupState()
     live = state.live - len(messages)
     subject = messages[0][0].subject if len(messages) == 1 else own_id(name)
-    took = ranges.summarize_erased(seen, case, sorted(fact for facts in messages for fact in facts))
+    took = ranges.summarize_erased(reader, context, sorted(fact for facts in messages for fact in facts))
     return Draft(name, subject, MessageErased(took=took, ended=live == 0, next=state.next, live=live))
 
 
-def list_facts(seen: StateReader, name: str, added: Written) -> Sequence[Written]:
+def list_facts(reader: StateReader, name: str, added: Written) -> Sequence[Written]:
     """Return all facts of the message that a fact has added."""
-    if message.read_status(seen, added.subject) is None:
+    if message.read_status(reader, added.subject) is None:
         return [added]
-    return seen.list_facts(name, added.subject, message.FACT_LIMIT)
+    return reader.list_facts(name, added.subject, message.FACT_LIMIT)
 
 
-def _read_first_messages(seen: StateReader, name: str) -> list[Sequence[Written]]:
+def _read_first_messages(reader: StateReader, name: str) -> list[Sequence[Written]]:
     """Return the facts of a group's first messages; none if its owner's erasure hides them."""
-    found = seen.stream(name)
-    written, _ = ranges.reach(seen, name, None)
+    found = reader.stream(name)
+    written, _ = ranges.reach(reader, name, None)
     if not written or found is None or not isinstance(found.body, GroupState):
         return []
-    if ranges.is_erased(seen, found.body.owner, written[-1].ordinal):
+    if ranges.is_erased(reader, found.body.owner, written[-1].ordinal):
         return []
     messages: list[Sequence[Written]] = []
     taken: set[Written] = set()
     for fact in written:
         if fact not in taken and len(taken) < ranges.get_erase_limit():
-            messages.append(list_facts(seen, name, fact))
+            messages.append(list_facts(reader, name, fact))
             taken.update(messages[-1])
     return messages
 
 
-def _find_learned(seen: StateReader, mark: bytes) -> list[str]:
+def _find_learned(reader: StateReader, mark: bytes) -> list[str]:
     """Return the streams of the first memories with a mark: one more than a command erases, if there are so many."""
-    return [row.stream for row in seen.list_owned(mark, LEARNED_AT_ONCE + 1)]
+    return [row.stream for row in reader.list_owned(mark, LEARNED_AT_ONCE + 1)]

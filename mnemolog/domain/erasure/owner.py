@@ -87,69 +87,69 @@ def is_visible(row: Mapping[str, Any], hidden: ErasedBelow) -> bool:
     return int(row.get("ordinal", 0)) >= below
 
 
-def evolve(seen: StateReader, state: OwnerState | None, fact: Fact, delta: Delta) -> OwnerState | Ended:
+def evolve(reader: StateReader, state: OwnerState | None, fact: Fact, delta: Delta) -> OwnerState | Ended:
     """Return the erasure's state after one more fact. An owner's unfinished erasures are found by the owner's mark."""
     match fact.payload:
         case OwnerErased(agent=agent, invoker=invoker):
-            mark = memory.owner_mark(seen, fact.tenant, agent, invoker)
+            mark = memory.owner_mark(reader, fact.tenant, agent, invoker)
             below = fact.payload.bound(fact.ordinal)
-            delta.owned[ranges.make_hiding_mark(seen, mark), below] = Owned(below, fact.stream, fact.subject)
+            delta.owned[ranges.make_hiding_mark(reader, mark), below] = Owned(below, fact.stream, fact.subject)
             return OwnerState(mark, below)
         case OwnerClosed():
             if state:
-                delta.owned[ranges.make_hiding_mark(seen, state.owner), state.below] = None
+                delta.owned[ranges.make_hiding_mark(reader, state.owner), state.below] = None
             return Ended()
         case _:
             return state or OwnerState()
 
 
-def hide(seen: StateReader, case: DecisionContext, command: EraseOwner) -> Decision:
+def hide(reader: StateReader, context: DecisionContext, command: EraseOwner) -> Decision:
     """Hide everything of an agent and invoker at once; the retention worker erases it afterwards."""
     target = command.target
-    mark = memory.owner_mark(seen, case.tenant, target.agent, target.invoker)
+    mark = memory.owner_mark(reader, context.tenant, target.agent, target.invoker)
     nothing = Rejected(Reason.NOT_FOUND, "there is nothing of this agent and invoker")
-    first = ranges.inventory(seen, case.rules, mark, 1)
+    first = ranges.inventory(reader, context.rules, mark, 1)
     if not first:
         return nothing
-    identifier = case.new_id(0)
-    name = stream(case.tenant, "owner", identifier)
+    identifier = context.new_id(0)
+    name = stream(context.tenant, "owner", identifier)
     if not command.parts:
         return [Draft(name, identifier, OwnerErased(agent=target.agent, invoker=target.invoker))]
-    below = min(command.parts[0].below, seen.slot(case.slot).ordinal)
-    if first[0].ordinal >= below or ranges.is_erased(seen, mark, below - 1):
+    below = min(command.parts[0].below, reader.slot(context.slot).ordinal)
+    if first[0].ordinal >= below or ranges.is_erased(reader, mark, below - 1):
         return nothing
     return [Draft(name, identifier, OwnerErased(agent=target.agent, invoker=target.invoker, below=below), part=0)]
 
 
-def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:
+def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of what is hidden; if nothing is left, close the erasure."""
-    name = stream(case.tenant, "owner", command.target.id)
-    found = seen.stream(name)
+    name = stream(context.tenant, "owner", command.target.id)
+    found = reader.stream(name)
     if found is None or not isinstance(found.body, OwnerState):
         return Rejected(Reason.NOT_FOUND, "there is no erasure with this id, or it is done")
     state = found.body
     room = ranges.get_erase_limit(command.target)
-    left = ranges.inventory(seen, case.rules, state.owner, room)
+    left = ranges.inventory(reader, context.rules, state.owner, room)
     rows = [row for row in left if row.ordinal < state.below]
     if rows:
-        return _erase_range(seen, case, rows, room)
-    took = ranges.summarize_erased(seen, case, seen.list_facts(name, None, 1))
+        return _erase_range(reader, context, rows, room)
+    took = ranges.summarize_erased(reader, context, reader.list_facts(name, None, 1))
     return [Draft(name, own_id(name), OwnerClosed(took=took, ended=True))]
 
 
-def _erase_range(seen: StateReader, case: DecisionContext, rows: Sequence[Owned], room: int) -> Decision:
+def _erase_range(reader: StateReader, context: DecisionContext, rows: Sequence[Owned], room: int) -> Decision:
     drafts: list[Draft] = []
     groups: dict[str, list[Sequence[Written]]] = {}
     for row in rows:
         if room <= 0:
             break
         if kind_of(row.stream) == "memory":
-            draft, took = erase_first(seen, case, row.stream, room)
+            draft, took = erase_first(reader, context, row.stream, room)
             drafts.append(draft)
             room -= took
         else:
-            written = seen.list_facts(row.stream, row.subject, room)
-            found = [list_facts(seen, row.stream, fact) for fact in written if fact.ordinal == row.ordinal]
+            written = reader.list_facts(row.stream, row.subject, room)
+            found = [list_facts(reader, row.stream, fact) for fact in written if fact.ordinal == row.ordinal]
             groups.setdefault(row.stream, []).extend(found)
             room -= len(found[0]) if found else 1
-    return drafts + [erase_messages(seen, case, name, messages) for name, messages in groups.items()]
+    return drafts + [erase_messages(reader, context, name, messages) for name, messages in groups.items()]

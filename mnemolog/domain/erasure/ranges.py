@@ -83,27 +83,27 @@ class EraseRange(Command):
     parts: Annotated[tuple[()], Field(strict=False)] = ()
 
 
-def in_window(seen: StateReader, slot: int, acceptance: Acceptance, rules: Rules) -> bool:
+def in_window(reader: StateReader, slot: int, acceptance: Acceptance, rules: Rules) -> bool:
     """Tell whether an acceptance is still remembered: 24 h of fact time or the newest 10,000, whichever is smaller.
 
     Each acceptance has its own ordinal, so one that is fewer than `window_size` ordinals old needs no counting.
     """
-    known = seen.slot(slot)
+    known = reader.slot(slot)
     if acceptance.time <= known.last - rules.window_time:
         return False
     if acceptance.ordinal >= known.ordinal - rules.window_size:
         return True
-    return not seen.is_outside_window(slot, acceptance.ordinal, rules.window_size)
+    return not reader.is_outside_window(slot, acceptance.ordinal, rules.window_size)
 
 
-def summarize_erased(seen: StateReader, case: DecisionContext, written: Sequence[Written]) -> tuple[Took, ...]:
+def summarize_erased(reader: StateReader, context: DecisionContext, written: Sequence[Written]) -> tuple[Took, ...]:
     """Return what `Erased` keeps of each of these facts, so that the chain and repeated commands can be checked."""
     remembered: dict[str, int | None] = {}
     kept = []
     for fact in written:
         if fact.command not in remembered:
-            acceptance = seen.acceptance(case.slot, fact.command)
-            inside = acceptance is not None and in_window(seen, case.slot, acceptance, case.rules)
+            acceptance = reader.acceptance(context.slot, fact.command)
+            inside = acceptance is not None and in_window(reader, context.slot, acceptance, context.rules)
             remembered[fact.command] = acceptance.ordinal if acceptance and inside else None
         known: dict[str, Any] = {"version": fact.version, "ordinal": fact.ordinal}
         known |= {"link": fact.link.hex(), "subject": fact.subject}
@@ -114,53 +114,53 @@ def summarize_erased(seen: StateReader, case: DecisionContext, written: Sequence
     return tuple(kept)
 
 
-def reject_within_grace(case: DecisionContext, target: EraseTarget, hidden: int) -> Rejected | None:
+def reject_within_grace(context: DecisionContext, target: EraseTarget, hidden: int) -> Rejected | None:
     """Return a rejection if the grace since `hidden` (µs) has not passed.
 
     0 means that the erasure has already begun.
     """
-    if target.cutoff is None or hidden <= min(target.cutoff, case.at - case.rules.grace * SECOND):
+    if target.cutoff is None or hidden <= min(target.cutoff, context.at - context.rules.grace * SECOND):
         return None
     return Rejected(Reason.NOT_DUE, f"this was deleted at {to_text(hidden)}; the grace has not passed by the cutoff")
 
 
-def make_hiding_mark(seen: StateReader, owner: bytes) -> bytes:
+def make_hiding_mark(reader: StateReader, owner: bytes) -> bytes:
     """Return the mark by which the state finds an owner's unfinished erasures."""
-    return seen.mark("hiding", owner.hex())
+    return reader.mark("hiding", owner.hex())
 
 
-def is_erased(seen: StateReader, owner: bytes, ordinal: int) -> bool:
+def is_erased(reader: StateReader, owner: bytes, ordinal: int) -> bool:
     """Tell whether an unfinished erasure of the owner hides the fact with this ordinal."""
     return bool(owner) and any(
-        row.ordinal > ordinal for row in seen.list_owned(make_hiding_mark(seen, owner), _ERASURES)
+        row.ordinal > ordinal for row in reader.list_owned(make_hiding_mark(reader, owner), _ERASURES)
     )
 
 
-def inventory(seen: StateReader, rules: Rules, owner: bytes, limit: int) -> Sequence[Owned]:
+def inventory(reader: StateReader, rules: Rules, owner: bytes, limit: int) -> Sequence[Owned]:
     """Return an owner's first memories and messages, by ordinal, that are still to be erased.
 
     If an id was made twice, an erased entry may still be listed. It is left out, as the erasure would never end
     otherwise.
     """
     if not rules.unique_ids:
-        return seen.list_owned(owner, limit)
+        return reader.list_owned(owner, limit)
     asked = limit
     while True:
-        rows = seen.list_owned(owner, asked)
-        left = [row for row in rows if _has_facts_left(seen, row)]
+        rows = reader.list_owned(owner, asked)
+        left = [row for row in rows if _has_facts_left(reader, row)]
         if len(left) >= limit or len(rows) < asked:
             return left[:limit]
         asked *= 2
 
 
-def _has_facts_left(seen: StateReader, row: Owned) -> bool:
+def _has_facts_left(reader: StateReader, row: Owned) -> bool:
     """Tell whether a stream, or one message of a group, still has facts to erase."""
-    found = seen.stream(row.stream)
+    found = reader.stream(row.stream)
     if found is None or isinstance(found.body, Ended):
         return False
     if not isinstance(found.body, GroupState):
         return True
-    return any(fact.ordinal == row.ordinal for fact in seen.list_facts(row.stream, row.subject, ERASE_LIMIT))
+    return any(fact.ordinal == row.ordinal for fact in reader.list_facts(row.stream, row.subject, ERASE_LIMIT))
 
 
 def get_erase_limit(target: EraseTarget | None = None) -> int:
@@ -168,9 +168,9 @@ def get_erase_limit(target: EraseTarget | None = None) -> int:
     return min(target.limit, ERASE_LIMIT) if target and target.limit else ERASE_LIMIT
 
 
-def reach(seen: StateReader, stream: str, entry: str | None) -> tuple[Sequence[Written], bool]:
+def reach(reader: StateReader, stream: str, entry: str | None) -> tuple[Sequence[Written], bool]:
     """Return the first facts, as many as one command may erase, and whether these are all."""
-    written = seen.list_facts(stream, entry, ERASE_LIMIT + 1)
+    written = reader.list_facts(stream, entry, ERASE_LIMIT + 1)
     return written[:ERASE_LIMIT], len(written) <= ERASE_LIMIT
 
 

@@ -21,57 +21,58 @@ from mnemolog.domain.values.times import to_text
 _FIRST = 10
 
 
-def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:
+def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of a hidden session, or of a hidden event.
 
     If a session has no facts left to erase, this writes the closing `Erased`.
     """
-    name = stream(case.tenant, "session", command.target.id)
-    state, chosen = _get_state(seen, name), command.target.entry
-    if state is None or (chosen is not None and not seen.list_facts(name, chosen, 1)):
+    name = stream(context.tenant, "session", command.target.id)
+    state = _get_state(reader, name)
+    chosen = command.target.entry
+    if state is None or (chosen is not None and not reader.list_facts(name, chosen, 1)):
         return no_session()
-    hidden = _find_hiding_time(seen, name, chosen) if chosen else None
+    hidden = _find_hiding_time(reader, name, chosen) if chosen else None
     if hidden is None:
-        hidden = _find_hidden_time(seen, name, state)
+        hidden = _find_hidden_time(reader, name, state)
     if hidden is None:
         return ranges.not_hidden()
-    if early := ranges.reject_within_grace(case, command.target, hidden):
+    if early := ranges.reject_within_grace(context, command.target, hidden):
         return early
-    return [draft_purge(seen, case, name, room=ranges.get_erase_limit(command.target), entry=chosen)[0]]
+    return [draft_purge(reader, context, name, room=ranges.get_erase_limit(command.target), entry=chosen)[0]]
 
 
-def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
+def purge(reader: StateReader, context: DecisionContext, name: str) -> Decision:
     """Erase a session, hidden or not: in one fact if it is small, otherwise hide it and erase its first few facts.
 
     The eraser then continues. Erasing a whole range at once would make the caller wait.
     """
-    state = _get_state(seen, name)
+    state = _get_state(reader, name)
     if state is None:
         return no_session()
-    small = ranges.reach(seen, name, None)[1]
+    small = ranges.reach(reader, name, None)[1]
     hide = [] if small or state.deleted else [Draft(name, own_id(name), SessionDeleted())]
-    draft, _ = draft_purge(seen, case, name, room=None if small else _FIRST)
+    draft, _ = draft_purge(reader, context, name, room=None if small else _FIRST)
     if hide and isinstance(draft.payload, SessionErased):
         draft = Draft(name, draft.subject, draft.payload.model_copy(update={"ended": False}))
     return [*hide, draft]
 
 
 def draft_purge(
-    seen: StateReader, case: DecisionContext, name: str, *, room: int | None = None, entry: str | None = None
+    reader: StateReader, context: DecisionContext, name: str, *, room: int | None = None, entry: str | None = None
 ) -> tuple[Draft, int]:
     """Return the draft that erases the first facts of a session or of one of its entries, and their number."""
-    state = _get_state(seen, name) or SessionState()
-    written, all_of_it = ranges.reach(seen, name, entry)
+    state = _get_state(reader, name) or SessionState()
+    written, all_of_it = ranges.reach(reader, name, entry)
     some = written[:room]
     whole = all_of_it and len(some) == len(written)
     return Draft(
-        name, entry or own_id(name), _make_erased_payload(seen, case, state, some, whole=whole, entry=entry)
+        name, entry or own_id(name), _make_erased_payload(reader, context, state, some, whole=whole, entry=entry)
     ), len(some)
 
 
 def _make_erased_payload(
-    seen: StateReader,
-    case: DecisionContext,
+    reader: StateReader,
+    context: DecisionContext,
     state: SessionState,
     written: Sequence[Written],
     *,
@@ -80,7 +81,7 @@ def _make_erased_payload(
 ) -> SessionErased:
     left = {"left": True} if entry is not None and not whole else {}
     return SessionErased(
-        took=ranges.summarize_erased(seen, case, written),
+        took=ranges.summarize_erased(reader, context, written),
         ended=whole and entry is None,
         version=state.version,
         next=state.next,
@@ -93,26 +94,26 @@ def _make_erased_payload(
     )
 
 
-def _get_state(seen: StateReader, name: str) -> SessionState | None:
-    found = seen.stream(name)
+def _get_state(reader: StateReader, name: str) -> SessionState | None:
+    found = reader.stream(name)
     return found.body if found and isinstance(found.body, SessionState) else None
 
 
-def _find_hidden_time(seen: StateReader, name: str, state: SessionState) -> int | None:
+def _find_hidden_time(reader: StateReader, name: str, state: SessionState) -> int | None:
     """Return when a session or its space was hidden; None if neither is."""
     if state.deleted:
         return state.hidden
-    space = seen.stream(stream(tenant_of(name), "space", state.space))
+    space = reader.stream(stream(tenant_of(name), "space", state.space))
     if space is None or (isinstance(space.body, SpaceState) and not space.body.deleted):
         return None
     return space.body.hidden if isinstance(space.body, SpaceState) else 0
 
 
-def _find_hiding_time(seen: StateReader, name: str, chosen: str) -> int | None:
+def _find_hiding_time(reader: StateReader, name: str, chosen: str) -> int | None:
     """Return when an event with remaining facts was hidden; 0 if a first range of it has already been erased."""
     if not chosen.startswith("event/"):
         return None
-    token = seen.token(name, sequence_of(chosen))
+    token = reader.token(name, sequence_of(chosen))
     if token is None:
         return 0
     return None if token.live else token.at

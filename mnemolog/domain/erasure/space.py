@@ -21,60 +21,63 @@ _FIRST = 10
 """The number of facts that are erased together with the hiding; the eraser continues from there."""
 
 
-def erase(seen: StateReader, case: DecisionContext, command: ranges.EraseRange) -> Decision:
+def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of a hidden space."""
-    name = stream(case.tenant, "space", command.target.id)
-    found = seen.stream(name)
+    name = stream(context.tenant, "space", command.target.id)
+    found = reader.stream(name)
     if found is None or not isinstance(found.body, SpaceState):
         return no_space()
     if not found.body.deleted:
         return ranges.not_hidden()
-    if early := ranges.reject_within_grace(case, command.target, found.body.hidden):
+    if early := ranges.reject_within_grace(context, command.target, found.body.hidden):
         return early
     room = ranges.get_erase_limit(command.target)
     if command.target.kind == "contents":
-        return _erase_range(seen, case, name, room)
-    written, all_of_it = ranges.reach(seen, name, None)
+        return _erase_range(reader, context, name, room)
+    written, all_of_it = ranges.reach(reader, name, None)
     some = written[:room]
-    return [_draft_erasure(seen, case, name, some, ended=all_of_it and len(some) == len(written))]
+    return [_draft_erasure(reader, context, name, some, ended=all_of_it and len(some) == len(written))]
 
 
-def purge(seen: StateReader, case: DecisionContext, name: str) -> Decision:
+def purge(reader: StateReader, context: DecisionContext, name: str) -> Decision:
     """Erase a space, hidden or not: in one fact if that is all of it, else hide it and erase its own first facts."""
-    found = seen.stream(name)
+    found = reader.stream(name)
     if found is None or not isinstance(found.body, SpaceState):
         return no_space()
-    written, all_of_it = ranges.reach(seen, name, None)
-    sessions = _list_sessions(seen, case, name, 1)
+    written, all_of_it = ranges.reach(reader, name, None)
+    sessions = _list_sessions(reader, context, name, 1)
     if found.body.deleted or (all_of_it and not sessions):
-        return _erase_range(seen, case, name, _FIRST if sessions else len(written))
-    return [Draft(name, own_id(name), SpaceDeleted()), _draft_erasure(seen, case, name, written[:_FIRST], ended=False)]
+        return _erase_range(reader, context, name, _FIRST if sessions else len(written))
+    return [
+        Draft(name, own_id(name), SpaceDeleted()),
+        _draft_erasure(reader, context, name, written[:_FIRST], ended=False),
+    ]
 
 
-def _erase_range(seen: StateReader, case: DecisionContext, name: str, room: int) -> Decision:
-    written, all_of_it = ranges.reach(seen, name, None)
-    sessions = _list_sessions(seen, case, name, room)
+def _erase_range(reader: StateReader, context: DecisionContext, name: str, room: int) -> Decision:
+    written, all_of_it = ranges.reach(reader, name, None)
+    sessions = _list_sessions(reader, context, name, room)
     if all_of_it and not sessions and len(written) <= room:
-        return [_draft_erasure(seen, case, name, written, ended=True)]
+        return [_draft_erasure(reader, context, name, written, ended=True)]
     own = written[:-1] if all_of_it else written
     if own:
-        return [_draft_erasure(seen, case, name, own[:room], ended=False)]
+        return [_draft_erasure(reader, context, name, own[:room], ended=False)]
     drafts: list[Draft] = []
     for session in sessions:
         if room == 0:
             break
-        draft, took = session_erasure.draft_purge(seen, case, session, room=room)
+        draft, took = session_erasure.draft_purge(reader, context, session, room=room)
         drafts.append(draft)
         room -= took
     return drafts
 
 
-def _list_sessions(seen: StateReader, case: DecisionContext, name: str, limit: int) -> list[str]:
-    rows = ranges.inventory(seen, case.rules, make_space_mark(seen, own_id(name)), limit)
+def _list_sessions(reader: StateReader, context: DecisionContext, name: str, limit: int) -> list[str]:
+    rows = ranges.inventory(reader, context.rules, make_space_mark(reader, own_id(name)), limit)
     return [row.stream for row in rows]
 
 
 def _draft_erasure(
-    seen: StateReader, case: DecisionContext, name: str, written: Sequence[Written], *, ended: bool
+    reader: StateReader, context: DecisionContext, name: str, written: Sequence[Written], *, ended: bool
 ) -> Draft:
-    return Draft(name, own_id(name), SpaceErased(took=ranges.summarize_erased(seen, case, written), ended=ended))
+    return Draft(name, own_id(name), SpaceErased(took=ranges.summarize_erased(reader, context, written), ended=ended))

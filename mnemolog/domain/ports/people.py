@@ -81,5 +81,6 @@ class KnownPerson:
 
     def summarize(self) -> PersonListed:
         """Return the user's entry in a list of people."""
-        memories, messages = (sum(kept.memories for kept in self.agents), sum(kept.messages for kept in self.agents))
+        memories = sum(kept.memories for kept in self.agents)
+        messages = sum(kept.messages for kept in self.agents)
         return PersonListed(self.user, memories, messages, len(self.spaces), sum(one.own for one in self.sessions))

@@ -265,7 +265,7 @@ EMBEDDED = 8_000
 """The number of characters of a text that are embedded: about four pages."""
 _ENCODED = re.compile(r"([\w+/=]{60})[\w+/=]*(?:(?:\s+[\w+/=]{60,})+(?:\s+[\w+/=]{20,})?)?", re.ASCII)
 _UNBROKEN = re.compile(r"(?<![!-~])([!-~]{100})[!-~]+")
-_LOOKED_AT = 1_000_000
+_SCANNED_CHARACTERS = 1_000_000
 
 
 def embedded_part(text: str) -> str:
@@ -274,7 +274,7 @@ def embedded_part(text: str) -> str:
     Of an image or another file in base64, only the first 60 characters are used, and of any other long sequence without
     blanks the first 100.
     """
-    return _UNBROKEN.sub(r"\1", _ENCODED.sub(r"\1", text[:_LOOKED_AT]))[:EMBEDDED]
+    return _UNBROKEN.sub(r"\1", _ENCODED.sub(r"\1", text[:_SCANNED_CHARACTERS]))[:EMBEDDED]
 
 
 NOT_LOADED = "the embedding model or the vector index cannot be loaded"

@@ -89,7 +89,8 @@ class Comparison:
         """Tell whether a value of the key meets it."""
         how = self.how
         if self.spelling is not None and isinstance(found, Mapping):
-            found, how = found.get(self.spelling), "$in"
+            found = found.get(self.spelling)
+            how = "$in"
         items = found if isinstance(found, list) else (found,)
         if how in _ORDERS:
             return any(map(self._is_in_order, items))
@@ -107,7 +108,8 @@ class Comparison:
         return parse_time(self.values[0])
 
     def _is_in_order(self, item: object) -> bool:
-        compare, bound = _ORDERS[self.how], self.values[0]
+        compare = _ORDERS[self.how]
+        bound = self.values[0]
         if self._time is not None and (time := parse_time(item)) is not None:
             return compare(time, self._time)
         alike = isinstance(item, str) if isinstance(bound, str) else _is_number(item)

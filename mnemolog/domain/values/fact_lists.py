@@ -54,13 +54,15 @@ def locate(records: Iterable[FactRecord]) -> list[Append]:
 
 def _name_lists(record: FactRecord) -> Iterator[str]:
     stream = record.key.rpartition("@")[0]  # a null record has no headers
-    tenant, identifier = tenant_of(stream), own_id(stream)
+    tenant = tenant_of(stream)
+    identifier = own_id(stream)
     yield of_stream(tenant, identifier)
     yield of_tenant(tenant)
     if record.value is None:
         yield of_slot(slot_in(identifier) if parse_id(identifier) else slot_of(tenant))
         return
-    slot, kind = int(record.headers["slot"]), kind_of(stream)
+    slot = int(record.headers["slot"])
+    kind = kind_of(stream)
     yield of_slot(slot)
     if kind in {"memory", "group"}:
         yield of_writer(tenant, record.headers["actor"])

@@ -23,7 +23,7 @@ _TIME = len("00000000-0000")
 _CANONICAL = re.compile("[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}")
 _LENGTHS = [size.to_bytes(4, "big") for size in range(512)]
 _ASCII_LENGTHS = ["\0\0\0" + chr(size) for size in range(128)]
-_BLOCK = 64
+_BLOCK_BYTES = 64
 _INNER, _OUTER = (bytes(byte ^ pad for byte in range(256)) for pad in (0x36, 0x5C))
 _COMMAND_NAMESPACE = uuid.uuid5(uuid.NAMESPACE_URL, "mnemolog/command")
 
@@ -67,7 +67,7 @@ def keyed_sha256(key: bytes) -> Callable[[bytes], bytes]:
 
 
 def _pad_key(key: bytes) -> tuple[bytes, bytes]:
-    block = key.ljust(_BLOCK, b"\0")
+    block = key.ljust(_BLOCK_BYTES, b"\0")
     return block.translate(_INNER), block.translate(_OUTER)
 
 

@@ -20,10 +20,10 @@ OUTCOMES: Final = "memory.outcomes"
 USAGE: Final = "memory.usage"
 DEAD_LETTERS: Final = "memory.dead-letters"
 
-_HOUR = 3_600_000
-_DAY = 24 * _HOUR
-_MAX_MESSAGE = 8 << 20
-LARGEST_REQUEST = _MAX_MESSAGE - 4_096
+_HOUR_MS = 3_600_000
+_DAY_MS = 24 * _HOUR_MS
+_MAX_MESSAGE_BYTES = 8 << 20
+LARGEST_REQUEST = _MAX_MESSAGE_BYTES - 4_096
 """The most bytes that a producer may send at once; the rest of a topic's limit is for the records' overhead."""
 
 
@@ -55,13 +55,13 @@ class Topic:
 
 
 def _make_settings(**own: str | int) -> dict[str, str]:
-    common = {"segment_ms": 6 * _HOUR, "max_message_bytes": _MAX_MESSAGE}
+    common = {"segment_ms": 6 * _HOUR_MS, "max_message_bytes": _MAX_MESSAGE_BYTES}
     return {name.replace("_", "."): str(value) for name, value in (common | own).items()}
 
 
 _COMMAND_SETTINGS = _make_settings(
     cleanup_policy="delete",
-    retention_ms=7 * _DAY,
+    retention_ms=7 * _DAY_MS,
     retention_bytes=-1,  # a broker's default could delete records that were never read
     message_timestamp_type="LogAppendTime",
 )
@@ -82,9 +82,9 @@ TOPICS = (
         "sequencer",
         _make_settings(
             cleanup_policy="compact",
-            max_compaction_lag_ms=6 * _HOUR,
-            min_compaction_lag_ms=_HOUR,
-            delete_retention_ms=48 * _HOUR,
+            max_compaction_lag_ms=6 * _HOUR_MS,
+            min_compaction_lag_ms=_HOUR_MS,
+            delete_retention_ms=48 * _HOUR_MS,
             min_cleanable_dirty_ratio="0.1",
         ),
     ),
@@ -94,7 +94,7 @@ TOPICS = (
         "the command's",
         "deleted after 1 day",
         "sequencer",
-        _make_settings(cleanup_policy="delete", retention_ms=_DAY),
+        _make_settings(cleanup_policy="delete", retention_ms=_DAY_MS),
     ),
     Topic(
         USAGE,
@@ -102,7 +102,7 @@ TOPICS = (
         "slot % N",
         "compacted",
         "gateway, retention",
-        _make_settings(cleanup_policy="compact", max_compaction_lag_ms=6 * _HOUR, delete_retention_ms=48 * _HOUR),
+        _make_settings(cleanup_policy="compact", max_compaction_lag_ms=6 * _HOUR_MS, delete_retention_ms=48 * _HOUR_MS),
     ),
     Topic(
         DEAD_LETTERS,
@@ -110,7 +110,7 @@ TOPICS = (
         "any",
         "deleted after 30 days",
         "workers",
-        _make_settings(cleanup_policy="delete", retention_ms=30 * _DAY),
+        _make_settings(cleanup_policy="delete", retention_ms=30 * _DAY_MS),
     ),
     Topic(INBOX, "any", "any", "deleted after 7 days", "agents", _COMMAND_SETTINGS, optional=True),
 )

@@ -57,7 +57,7 @@ AuthScheme = Literal["open", "client", "token", "either"]
 
 NOBODY = Principal(tenant="", actor="")
 _ALGORITHM = "HS256"
-_LONGEST = 24_000
+_MAX_CREDENTIAL_CHARACTERS = 24_000
 """Characters of a credential. An API token contains its user's name, which may be long."""
 _DOTS = 2
 """Dots in a JSON Web Token. Our own API tokens have none."""
@@ -84,8 +84,9 @@ async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme)
         return Principal(nobody.no_auth_tenant, "anonymous", rights=RIGHTS, opens_as=nobody.no_auth_user)
     scheme, _, credential = request.headers.get("authorization", "").strip().partition(" ")
     credential = credential.strip()
-    found, why = None, ""
-    if credential and len(credential) <= _LONGEST and scheme.lower() in {"token", "bearer"}:
+    found = None
+    why = ""
+    if credential and len(credential) <= _MAX_CREDENTIAL_CHARACTERS and scheme.lower() in {"token", "bearer"}:
         if scheme.lower() == "bearer" and credential.count(".") == _DOTS:
             found = await _authenticate_client(gateway, credential)
             if found is None and gateway.issuer is not None:

@@ -19,7 +19,8 @@ _HOST = re.compile(r"(?P<name>\[[^\[\]]*\]|[^:\[\]]*)(?::[0-9]*)?")
 
 def resolve_token_tenant(client: ClientRow, host: str) -> str | None:
     """Return the tenant that a token request is for, or None if the host names no tenant of this client."""
-    own, zone = client["tenant"], client["identity_zone"]
+    own = client["tenant"]
+    zone = client["identity_zone"]
     if zone is None:
         return own
     labels = labels_of(host)

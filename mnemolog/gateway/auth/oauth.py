@@ -27,7 +27,7 @@ from mnemolog.gateway.call import Call, Gateway
 from mnemolog.gateway.responses import answer
 from mnemolog.service.errors import ServiceError
 
-_MAX_BODY = 64 << 10
+_MAX_BODY_BYTES = 64 << 10
 _CLIENT_ID = re.compile(r"[A-Za-z0-9._~-]{1,128}")
 _UNCACHED = {"cache-control": "no-store", "pragma": "no-cache"}
 
@@ -42,7 +42,7 @@ class ClientCredentials(NamedTuple):
 async def token(call: Call) -> Response:
     """Answer a token request."""
     try:
-        raw = await parsing.body(call.request, _MAX_BODY)
+        raw = await parsing.body(call.request, _MAX_BODY_BYTES)
         form = parse_qs(raw.decode(), keep_blank_values=True, errors="strict")
     except (ServiceError, ValueError):
         return _refuse("invalid_request", "the body must be a short form, percent-encoded UTF-8")

@@ -29,10 +29,10 @@ ALGORITHMS: Mapping[str, frozenset[str]] = {
 """The algorithms for each key type (RFC 7517)."""
 ROLES: Mapping[str, Right] = {f"mnemolog.{right}": right for right in sorted(RIGHTS - {"person"})}
 """The issuer's roles that give rights here. A user without any of them is a person, with memories of their own."""
-_LEEWAY = 30
+_LEEWAY_SECONDS = 30
 """Seconds that the issuer's clock may be ahead of ours."""
 _REQUIRED = ["iss", "exp", "sub"]
-_TOLD = 200
+_QUOTED_CHARACTERS = 200
 """Characters of a token's content in a reason."""
 
 
@@ -164,17 +164,20 @@ def _list_algorithms(key: jwt.PyJWK | None) -> frozenset[str]:
 
 def _explain_untimely(claims: Mapping[str, Any], now: int) -> str:
     """Return why a token is not valid at this time, by our own clock, which tests can set; nothing if it is."""
-    until, since = claims["exp"], claims.get("nbf", 0)
+    until = claims["exp"]
+    since = claims.get("nbf", 0)
     if not _is_number(until) or not _is_number(since):
         return "its claims exp and nbf must be numbers"
     if now >= until:
         return f"it expired {now - until:.0f} s ago"
-    return f"it is valid only in {since - now:.0f} s; compare the clocks" if since > now + _LEEWAY else ""
+    return f"it is valid only in {since - now:.0f} s; compare the clocks" if since > now + _LEEWAY_SECONDS else ""
 
 
 def read_principal(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Invalid:
     """Return the principal that verified claims describe, or what is wrong with tenant, user or subject."""
-    tenant, user, subject = claim(claims, issuer.tenant), claim(claims, issuer.user), claims["sub"]
+    tenant = claim(claims, issuer.tenant)
+    user = claim(claims, issuer.user)
+    subject = claims["sub"]
     if tenant is None:
         tenant = issuer.default_tenant
     named = {
@@ -223,4 +226,4 @@ def _is_number(value: Any) -> bool:
 
 def _shorten_for_log(value: Any) -> str:
     """Return what a token says as it can stand in a log: in one line, and not too long."""
-    return ascii(value)[:_TOLD]
+    return ascii(value)[:_QUOTED_CHARACTERS]

@@ -14,7 +14,7 @@ from mnemolog.domain.values.times import SECOND
 from mnemolog.gateway.responses import Problem
 from mnemolog.service.errors import Failure
 
-_MOST = 10_000
+_MAX_BUCKETS = 10_000
 """Buckets kept. Above this number, full ones are deleted, as a new one would be equal."""
 
 
@@ -48,7 +48,7 @@ class Limits:
             return 0
         bucket = self._buckets.get(tenant)
         if bucket is None:
-            if len(self._buckets) >= _MOST:
+            if len(self._buckets) >= _MAX_BUCKETS:
                 self._tidy(now)
             bucket = self._buckets[tenant] = _Bucket(self._burst, now)
         bucket.tokens, bucket.at = self._count_tokens(bucket, now), now

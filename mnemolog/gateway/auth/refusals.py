@@ -15,8 +15,8 @@ from collections import Counter
 from starlette.requests import Request
 
 _log = logging.getLogger("mnemolog.gateway")
-_PAUSE = 60.0
-_MOST = 1_000
+_PAUSE_SECONDS = 60.0
+_MAX_COUNTERS = 1_000
 _TOLD = 10
 _REASONS = 3
 _OTHERS = "others"
@@ -25,7 +25,7 @@ _OTHERS = "others"
 class RefusalLog:
     """Counts the credentials that this process has refused since the last line."""
 
-    def __init__(self, pause: float = _PAUSE) -> None:
+    def __init__(self, pause: float = _PAUSE_SECONDS) -> None:
         """`pause` is the number of seconds that one line summarises."""
         self._pause = pause
         self._counts: Counter[str] = Counter()
@@ -39,7 +39,7 @@ class RefusalLog:
             _log.warning("a credential from %s was refused%s", address, f": {why}" if why else "")
             self._waiting = asyncio.get_running_loop().call_later(self._pause, self._log_summary)
             return
-        self._counts[address if address in self._counts or len(self._counts) < _MOST else _OTHERS] += 1
+        self._counts[address if address in self._counts or len(self._counts) < _MAX_COUNTERS else _OTHERS] += 1
         if why and len(self._reasons) < _REASONS:
             self._reasons[why] = None
 

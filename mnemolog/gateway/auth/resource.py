@@ -57,7 +57,8 @@ def _format_scope(issuer: Issuer) -> str:
 
 def _build_url(request: Request, path: str) -> str:
     """Return the URL of a path here as the client knows it, with the request's query."""
-    base, query = request.base_url, request.scope["query_string"].decode("latin-1")
+    base = request.base_url
+    query = request.scope["query_string"].decode("latin-1")
     # Believed from any proxy, because only the sender of the header gets this answer.
     sent = request.headers.get("x-forwarded-proto", "").partition(",")[0].strip().lower()
     scheme = "https" if sent == "https" else base.scheme

@@ -34,13 +34,13 @@ from mnemolog.gateway.responses import Problem, answer, answer_no_content
 from mnemolog.service.context import Principal
 from mnemolog.service.errors import Failure, invalid
 
-_BODY_LIMIT = 64 << 10
+_MAX_BODY_BYTES = 64 << 10
 """Bytes that somebody may send before signing in."""
 API = "/console/api"
 OPERATOR = "operator/console"
-_LONGEST = 12 * 3_600
-_UNUSED = 3_600
-_VOUCHED = 3_600
+_MAX_SESSION_SECONDS = 12 * 3_600
+_IDLE_SECONDS = 3_600
+_VOUCHED_SECONDS = 3_600
 """Seconds after which an issuer is asked again."""
 _ALGORITHM = "HS256"
 _SAFE = frozenset({"GET", "HEAD"})
@@ -115,7 +115,7 @@ class ConsoleAuth:
 
     async def sign_in(self, call: Call) -> Response:
         """Start a session, given a one-time link, a token, a client's id and secret, or what an OIDC issuer sent."""
-        said = await parsing.parse_body(call, _BODY_LIMIT)
+        said = await parsing.parse_body(call, _MAX_BODY_BYTES)
         given = {name: said.get(name) for name in _SENT}
         if any(not isinstance(value, str) for value in given.values() if value is not None):
             message = "once, token, client, secret, code, state and issuer are texts"
@@ -132,7 +132,7 @@ class ConsoleAuth:
 
     async def begin(self, call: Call) -> Response:
         """Return where to sign in at the OIDC issuer. The issuer sends the browser back to the page."""
-        page = (await parsing.parse_body(call, _BODY_LIMIT)).get("page")
+        page = (await parsing.parse_body(call, _MAX_BODY_BYTES)).get("page")
         begun = await self._login.begin(page, call.request.headers.get("origin"))
         response = answer({"url": begun.url})
         _send(call.request, response, "-issuer", begun.cookie, LONGEST)
@@ -202,7 +202,8 @@ class ConsoleAuth:
 
     def _find_issuer_principal(self, claims: dict[str, Any]) -> Principal | None:
         """Return whom an issuer let in, or None if the settings no longer trust it, or not with this tenant."""
-        issuer, tenant = self._gateway.issuer, claims["tenant"]
+        issuer = self._gateway.issuer
+        tenant = claims["tenant"]
         if issuer is None or issuer.url != claims["issuer"] or (issuer.tenants and tenant not in issuer.tenants):
             return None
         opens_as = claims.get("opens_as", "")  # a session may be older than this claim
@@ -220,7 +221,7 @@ class ConsoleAuth:
         except (jwt.PyJWTError, ValueError, RecursionError):
             return None
         now = self._read_clock()
-        over = now >= min(_compute_session_end(claims), claims["seen"] + _UNUSED) or claims["id"] in self._over
+        over = now >= min(_compute_session_end(claims), claims["seen"] + _IDLE_SECONDS) or claims["id"] in self._over
         return None if over else claims
 
     def _keep(self, request: Request, response: Response, claims: dict[str, Any]) -> Response:
@@ -232,7 +233,8 @@ class ConsoleAuth:
 
 def _refuse_others(request: Request) -> None:
     """Raise Problem if a request was not sent by the console's own page."""
-    site, origin = request.headers.get("sec-fetch-site"), request.headers.get("origin")
+    site = request.headers.get("sec-fetch-site")
+    origin = request.headers.get("origin")
     if site is not None:
         own = site == "same-origin"
     elif origin is not None:
@@ -258,7 +260,7 @@ def _describe_principal(principal: Principal) -> dict[str, Any]:
 
 def _compute_session_end(claims: dict[str, Any]) -> int:
     """Return when a session ends in any case, in seconds."""
-    return int(claims["began"]) + (_VOUCHED if claims["by"] == "issuer" else _LONGEST)
+    return int(claims["began"]) + (_VOUCHED_SECONDS if claims["by"] == "issuer" else _MAX_SESSION_SECONDS)
 
 
 def _send(request: Request, response: Response, purpose: str, text: str, seconds: int | None = None) -> None:

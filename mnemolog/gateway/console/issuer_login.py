@@ -35,7 +35,7 @@ LONGEST = 600
 _log = logging.getLogger("mnemolog.gateway")
 _ALGORITHM = "HS256"
 _PAGE = re.compile(r"(?P<origin>https?://[^/?#\s]+)(/[^?#\s]*)?/console")
-_TOLD = 300
+_QUOTED_CHARACTERS = 300
 _AWAY = "the identity provider cannot be reached; the server's log says why; try again shortly, or use a token"
 _OLD = "this was not begun in this browser, is finished already, or took more than ten minutes; sign in again"
 _WRONG = "what the identity provider answered is not valid here; the server's log says why; sign in again"
@@ -122,7 +122,7 @@ class IssuerLogin:
         if page is None or state in self._spent:
             raise Problem(Failure.UNAUTHENTICATED, _OLD)
         if sender not in {None, issuer.url}:  # RFC 9207
-            why = f"the answer is from the issuer {ascii(sender)[:_TOLD]}, not {issuer.url!r}"
+            why = f"the answer is from the issuer {ascii(sender)[:_QUOTED_CHARACTERS]}, not {issuer.url!r}"
             raise _refuse_answer(why)
         self._spent.add(state, self._read_clock() + LONGEST, self._read_clock())
         verifier = self._derive_secret("verifier", state)
@@ -166,11 +166,14 @@ class IssuerLogin:
             issuer, str(tokens.get("access_token")), now, issuer.audience, issuer.client_ids
         )
         if isinstance(granted, oidc.Invalid):
-            kind, claims = f"ID token (not the access token: {granted.why or 'it is not for others to read'})", proof
+            kind = f"ID token (not the access token: {granted.why or 'it is not for others to read'})"
+            claims = proof
         elif not _is_same_person(granted, proof):
-            kind, claims = "ID token (the access token is somebody else's)", proof
+            kind = "ID token (the access token is somebody else's)"
+            claims = proof
         else:
-            kind, claims = "access token", granted
+            kind = "access token"
+            claims = granted
         found = oidc.read_principal(issuer, claims)
         if isinstance(found, oidc.Invalid):
             _log.warning("somebody signed in at the issuer, but cannot be let in by the %s: %s", kind, found.why)
@@ -208,4 +211,4 @@ def _refuse_answer(why: str) -> ServiceError:
 
 
 def _extract_reason(answer: Mapping[str, Any]) -> str:
-    return str(answer.get("error_description") or answer["error"])[:_TOLD]
+    return str(answer.get("error_description") or answer["error"])[:_QUOTED_CHARACTERS]

@@ -237,7 +237,8 @@ def _keep_logging() -> Iterator[None]:
 
     Its log would also contain each request, with the model's text.
     """
-    theirs, handler = logging.getLogger("mcp"), logging.NullHandler()
+    theirs = logging.getLogger("mcp")
+    handler = logging.NullHandler()
     theirs.setLevel(theirs.level or logging.WARNING)
     logging.getLogger().addHandler(handler)
     try:

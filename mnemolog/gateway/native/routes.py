@@ -94,7 +94,8 @@ def _make_parameter(name: str, schema: Schema) -> Parameter:
 
 def _parse_value(query: dict[str, list[str]], name: str, schema: Schema) -> Any:
     """Return the value of a query parameter as JSON would have it. Raises ServiceError."""
-    text, kind = query[name][0], schema.get("type")
+    text = query[name][0]
+    kind = schema.get("type")
     if len(set(query[name])) > 1:
         detail = "is given several times, with different values; give one"
         raise invalid(detail, "query", name)

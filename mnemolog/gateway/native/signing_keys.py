@@ -11,7 +11,7 @@ from mnemolog.gateway.parsing import Shape, schema_of, take
 from mnemolog.gateway.responses import answer
 from mnemolog.service.credential_models import Grant, GrantRequest
 
-_MAX_BODY = 64 << 10  # the caller is not authenticated yet
+_MAX_BODY_BYTES = 64 << 10  # the caller is not authenticated yet
 
 
 RENEWAL = Shape(GrantRequest, {"tenant": "tenant", "time": "time", "signature": "signature"})
@@ -19,7 +19,7 @@ RENEWAL = Shape(GrantRequest, {"tenant": "tenant", "time": "time", "signature": 
 
 async def renew(call: Call) -> Response:
     """Return the next grant of a key to its holder."""
-    request = take(RENEWAL, await parsing.parse_body(call, _MAX_BODY))
+    request = take(RENEWAL, await parsing.parse_body(call, _MAX_BODY_BYTES))
     grant = await call.services.credentials.renew_grant(call.request.path_params["key"], request)
     return answer(grant.model_dump(), headers={"cache-control": "no-store"})
 

@@ -64,7 +64,8 @@ def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
     equal: dict[str, Any] = {}
     contains: list[Match] = []
     possible = True
-    at, conditions = 0, 1
+    at = 0
+    conditions = 1
     while True:
         first = _expect(tokens, at, "word", "a condition")
         if first.value == "contains" and tokens[at + 1].value == "(":

@@ -81,7 +81,9 @@ class MnemologStore(BaseStore):
         self._layout = Layout(user_from)
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
-        self._agent, self._fields, self._retire = agent, fields, retire
+        self._agent = agent
+        self._fields = fields
+        self._retire = retire
         self._mode = mode
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:

@@ -21,7 +21,7 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.embedded.tenants import DEFAULT
 from mnemolog.runtime.process.clock import now
 
-_MINUTES = 10
+_VALID_MINUTES = 10
 
 
 class Links:
@@ -41,7 +41,7 @@ class Links:
                 if self._read(old) is None:
                     old.unlink(missing_ok=True)
             self._locate_link(code).write_text(
-                json.dumps({"tenant": tenant, "ends": self._clock() + _MINUTES * 60 * SECOND})
+                json.dumps({"tenant": tenant, "ends": self._clock() + _VALID_MINUTES * 60 * SECOND})
             )
         except OSError as error:
             message = f"no link can be made in {self._folder}: {error.strerror}"

@@ -20,9 +20,9 @@ from mnemolog.runtime.settings.settings import BadConfiguration
 
 _log = logging.getLogger(__name__)
 _UNSEEN = "vectors: an index cannot be opened"
-_FOLLOWING = 5.0
+_CATCH_UP_SECONDS = 5.0
 """Seconds that views and vectors get to follow the log: whoever has just erased something wants its receipt at once."""
-_PAUSE = 0.25
+_PAUSE_SECONDS = 0.25
 
 
 class ErasureReceipts:
@@ -49,7 +49,8 @@ class ErasureReceipts:
             FactIndex(store, deployment.partitions),
             read_commands,
         )
-        self._key, self._hurry = key, hurry
+        self._key = key
+        self._hurry = hurry
         self._one = asyncio.Lock()
 
     async def inspect(self, tenant: str, identifier: str) -> Inspection:
@@ -74,7 +75,8 @@ class ErasureReceipts:
         except BadConfiguration as error:
             _log.error("no receipt can be signed: %s", error)
             raise Unavailable from None
-        begun, deadline = now(), time.monotonic() + _FOLLOWING
+        begun = now()
+        deadline = time.monotonic() + _CATCH_UP_SECONDS
         while True:
             late = time.monotonic() > deadline
             try:
@@ -84,4 +86,4 @@ class ErasureReceipts:
             behind = any(one.amount for one in found.remains if one.place in {"views", "vectors"})
             if late or not (behind or found.unseen):
                 return key.sign_document(found.make_receipt(begun))
-            await asyncio.sleep(_PAUSE)
+            await asyncio.sleep(_PAUSE_SECONDS)

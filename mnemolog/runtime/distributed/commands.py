@@ -30,9 +30,9 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 
 _SHARE = 8
 """The longer a caller has waited, the longer the pause: at most an eighth of the time so far."""
-_SHORTEST_PAUSE = 0.001
-_LONGEST_PAUSE = 0.01
-_AWAY_PAUSE = 0.1
+_MIN_PAUSE_SECONDS = 0.001
+_MAX_PAUSE_SECONDS = 0.01
+_AWAY_PAUSE_SECONDS = 0.1
 
 
 class CheckpointPoller:
@@ -71,11 +71,11 @@ class CheckpointPoller:
         try:
             while any(not future.done() for _, future in self._waiting[partition]):
                 waited = loop.time() - self._since[partition]
-                pause = min(max(waited / _SHARE, _SHORTEST_PAUSE), _LONGEST_PAUSE)
+                pause = min(max(waited / _SHARE, _MIN_PAUSE_SECONDS), _MAX_PAUSE_SECONDS)
                 try:
                     found = await self._store.read_checkpoint(partition)
                 except Unavailable:  # unavailable or being rebuilt; callers have their own timeouts
-                    pause = _AWAY_PAUSE
+                    pause = _AWAY_PAUSE_SECONDS
                 else:
                     if found is not None:
                         self._settle(partition, found.position)
@@ -94,7 +94,7 @@ class CheckpointPoller:
 
 
 _log = logging.getLogger(__name__)
-_AGAIN = 0.2
+_RETRY_SECONDS = 0.2
 
 
 class KafkaCommands:
@@ -217,4 +217,4 @@ class KafkaCommands:
                 return await self._log.append(partition, records)
             except Unavailable as error:
                 _log.warning("appending %d commands again: %s", len(records), error)
-                await asyncio.sleep(_AGAIN)
+                await asyncio.sleep(_RETRY_SECONDS)

@@ -17,8 +17,8 @@ from mnemolog.service.health import WRITES
 from mnemolog.workers.log.kafka import KafkaLog
 
 _log = logging.getLogger(__name__)
-_RETRY = 1.0
-_LOOK = 0.02
+_RETRY_SECONDS = 1.0
+_POLL_SECONDS = 0.02
 _STORE_SECONDS = 2.0
 
 
@@ -34,7 +34,8 @@ class Connections:
         self._log = KafkaLog(where)
         self.store = store(settings, find_end=self._log.end)
         self.signatory = Signatory(settings)
-        encode, wait = self.signatory.encode, settings.write_wait
+        encode = self.signatory.encode
+        wait = settings.write_wait
         self.commands = KafkaCommands(where, self._log, self.store, write_wait=wait, encode=encode)
         self.queries = StoreQueries(self.store, where.partitions)
 
@@ -70,7 +71,7 @@ class Connections:
                 self._waits = str(error)
                 _log.warning("waiting for Kafka: %s", error)
                 await self._log.close()
-                await asyncio.sleep(_RETRY)
+                await asyncio.sleep(_RETRY_SECONDS)
 
     async def close(self) -> None:
         """Close every client."""
@@ -120,4 +121,4 @@ class Connections:
                 except Unavailable:
                     if asyncio.get_running_loop().time() > deadline:
                         raise
-                await asyncio.sleep(_LOOK)
+                await asyncio.sleep(_POLL_SECONDS)

@@ -126,11 +126,9 @@ class KafkaDeployment:
         from mnemolog.projections.redis_store.client import RedisTransport
         from mnemolog.projections.redis_store.versions import RedisVersions
 
-        log, views, wire = (
-            KafkaLog(cluster(self._settings)),
-            store(self._settings),
-            RedisTransport(redis(self._settings)),
-        )
+        log = KafkaLog(cluster(self._settings))
+        views = store(self._settings)
+        wire = RedisTransport(redis(self._settings))
         try:
             await log.start()
             live = await RedisVersions(wire, app_name(self._settings)).live()

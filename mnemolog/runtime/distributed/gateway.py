@@ -60,8 +60,8 @@ def serve(settings: Settings) -> int:
 
 async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -> None:
     """Print the address, then connect and serve at the same time. At the end, close everything in reverse order."""
-    held = Connections(settings)
-    held.signatory.ready()
+    connections = Connections(settings)
+    connections.signatory.ready()
     watch = Instrumentation(create_tracing("gateway"))
     token_key = _load_token_key(settings, folder)
     try:
@@ -71,22 +71,22 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
         ):
             models = index.loading
             search = ScopedSearch(
-                held.store,
+                connections.store,
                 models,
                 asked,
                 index.wait_indexed,
                 wait=settings.search_wait,
-                partitions=held.partitions,
+                partitions=connections.partitions,
                 cache_bytes=settings.search_cache_mib << 20,
                 behind=index.explain_lag,
             )
 
             async def ready() -> Mapping[str, str]:
-                return await held.check_health() or index.check_health()  # that waits for the same servers
+                return await connections.check_health() or index.check_health()  # that waits for the same servers
 
             where = KafkaDeployment(settings)
             counted = recorder(settings, now, secrets.token_bytes)
-            roles = [LocalRole("vectors", index.conditions, held.end)] if isinstance(index, IndexThread) else []
+            roles = [LocalRole("vectors", index.conditions, connections.end)] if isinstance(index, IndexThread) else []
 
             async def render_metrics() -> bytes:
                 if counted is not None:
@@ -95,13 +95,13 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
 
             own = None if settings.qdrant else models
             receipts = ErasureReceipts(
-                where, held.store, own, lambda: receipt_key(settings, token_key), read_commands=False
+                where, connections.store, own, lambda: receipt_key(settings, token_key), read_commands=False
             )
             backend = Backend(
                 settings=settings,
                 deployment=where,
-                store=held.store,
-                propose=propose_each(held.commands.submit),
+                store=connections.store,
+                propose=propose_each(connections.commands.submit),
                 search=WatchedSearch(search, watch.metrics),
                 embedder=models,
                 ready=ready,
@@ -110,22 +110,22 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
             app = build_app(
                 backend,
                 build_services(backend),
-                commands=held.commands,
+                commands=connections.commands,
                 token_key=token_key,
-                signatory=held.signatory,
+                signatory=connections.signatory,
                 receipts=receipts,
                 metrics=render_metrics,
             )
             bus = CommandBus(backend.propose, secrets.token_bytes)
-            people = ErasablePeople(bus, held.store, held.partitions, where.inbox)
+            people = ErasablePeople(bus, connections.store, connections.partitions, where.inbox)
             flushing = None if counted is None else UsageFlusher(counted, where.usage)
             server = http_server(
-                allow_origins(MonitoringMiddleware(ReadinessGate(app, lambda: held.connected), watch), settings)
+                allow_origins(MonitoringMiddleware(ReadinessGate(app, lambda: connections.connected), watch), settings)
             )
             announce(settings, listening, f"Kafka at {settings.kafka}")
             with announce_search_ready(index.check_health):
                 async with asyncio.TaskGroup() as group:
-                    connecting = group.create_task(held.persist())
+                    connecting = group.create_task(connections.persist())
                     following = group.create_task(follow_backlogs(where.inbox, people))
                     if flushing is not None:
                         group.create_task(flushing.run())
@@ -135,7 +135,7 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                     if flushing is not None:
                         await flushing.stop()
     finally:
-        await held.close()
+        await connections.close()
         watch.tracing.close()
 
 

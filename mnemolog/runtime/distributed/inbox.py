@@ -22,7 +22,7 @@ _log = logging.getLogger(__name__)
 _ROUTER_SECONDS = 1.0
 """How long an erasure waits for the routers. That is enough unless something holds them up."""
 _FRESH_SECONDS = 0.5
-_FOLLOW_SECONDS, _FOLLOW_PAUSE = 300.0, 1.0
+_FOLLOW_SECONDS, _FOLLOW_PAUSE_SECONDS = 300.0, 1.0
 _COMMANDS_AT_ONCE = 100
 
 
@@ -59,7 +59,9 @@ class KafkaInbox:
 
     async def select_forwarded(self, ends: Sequence[int], partition: int, offsets: Collection[int]) -> set[int]:
         """Return the offsets whose commands came from before these ends, or may have: Kafka has deleted them."""
-        log, selected, following = KafkaLog(cluster(self._settings)), set(offsets), 0
+        log = KafkaLog(cluster(self._settings))
+        selected = set(offsets)
+        following = 0
         try:
             await log.bounds(partition)  # From now on, reads reach the end.
             for offset in sorted(offsets):
@@ -83,7 +85,7 @@ async def follow_backlogs(inbox: KafkaInbox, people: ErasablePeople) -> None:
         inbox.backlog_seen.clear()
         deadline = time.monotonic() + _FOLLOW_SECONDS
         while time.monotonic() < deadline:
-            await asyncio.sleep(_FOLLOW_PAUSE)
+            await asyncio.sleep(_FOLLOW_PAUSE_SECONDS)
             try:
                 await people.resume(before=0)
             except MnemologError as error:

@@ -26,9 +26,9 @@ from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 from mnemolog.workers.log.kafka_records import FetchedRecord, outcome_of
 
 _log = logging.getLogger(__name__)
-_POLL = 10_000
-_RETRY = 0.5
-_SILENT = 5.0
+_POLL_MS = 10_000
+_RETRY_SECONDS = 0.5
+_SILENCE_SECONDS = 5.0
 """Seconds without an answer after which Kafka is reported as unavailable."""
 
 
@@ -65,7 +65,7 @@ class Outcomes:
     def __init__(self, cluster: Cluster, on_decided: Callable[[int], None]) -> None:
         """Does not connect yet. `on_decided` gets each partition with new outcomes, whoever sent the commands."""
         self._on_decided = on_decided
-        self._cluster = replace(cluster, fetch_wait=1_000)  # well below `_SILENT`
+        self._cluster = replace(cluster, fetch_wait=1_000)  # well below `_SILENCE_SECONDS`
         self._topic = cluster.topic(OUTCOMES)
         self._next: dict[TopicPartition, int] = {}
         self._awaited: dict[str, list[PendingOutcome]] = {}
@@ -99,7 +99,7 @@ class Outcomes:
             return "outcomes cannot be received yet: Kafka does not answer"
         heard = [consumer.last_poll_timestamp(at) or 0 for at in self._next]
         silent = time.time() - min(heard) / 1_000
-        return f"Kafka has not answered for {silent:.0f} s" if all(heard) and silent > _SILENT else None
+        return f"Kafka has not answered for {silent:.0f} s" if all(heard) and silent > _SILENCE_SECONDS else None
 
     @contextlib.contextmanager
     def expect_outcome(self, command: str) -> Iterator[PendingOutcome]:
@@ -126,7 +126,7 @@ class Outcomes:
                 raise
             except Exception as error:  # noqa: BLE001 -- whatever the error is, reading must go on
                 _log.warning("outcomes cannot be read, trying again: %r", error)
-                await asyncio.sleep(_RETRY)
+                await asyncio.sleep(_RETRY_SECONDS)
             finally:
                 self._consumer = None
                 await let_go(consumer.stop)
@@ -145,7 +145,7 @@ class Outcomes:
 
     async def _read(self, consumer: AIOKafkaConsumer) -> None:
         try:
-            found = await consumer.getmany(timeout_ms=_POLL)
+            found = await consumer.getmany(timeout_ms=_POLL_MS)
         except OffsetOutOfRangeError as error:  # deleted by retention, or the topic was created again
             lost = [at for at in self._next if at in error.args[0]]
             _log.warning("the next outcomes of %s were deleted; continuing with the oldest ones left", lost)

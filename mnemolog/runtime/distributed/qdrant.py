@@ -34,13 +34,13 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import qdrant_options
 
 _log = logging.getLogger(__name__)
-_RETRY = 0.5
-_PAUSE = 5.0
-_LOOK = 0.02
+_RETRY_SECONDS = 0.5
+_PAUSE_SECONDS = 5.0
+_POLL_SECONDS = 0.02
 _LOOKS = 50
 """How often the store is checked before the index is checked, too: it may have been deleted."""
-_FIRST_PAUSE = 0.005
-_LONGEST_PAUSE = 0.05
+_FIRST_PAUSE_SECONDS = 0.005
+_MAX_PAUSE_SECONDS = 0.05
 _WRITE_SECONDS = 30
 
 
@@ -79,7 +79,7 @@ async def models_used(settings: Settings) -> Sequence[str]:
                 return await models_in(client, app_name(settings))
             except Unavailable as error:
                 _log.warning("the embedding model is loaded later, in the revision that the index has: %s", error)
-                await asyncio.sleep(_PAUSE)
+                await asyncio.sleep(_PAUSE_SECONDS)
     finally:
         await client.close()
 
@@ -143,7 +143,7 @@ async def index(
             if condition.waiting != str(error):
                 _log.warning("partition %d: %s", condition.partition, error)
             condition.report_blocked(str(error))
-        await asyncio.sleep(_RETRY)
+        await asyncio.sleep(_RETRY_SECONDS)
 
 
 async def _follow(indexer: Indexer, views: Store, condition: PartitionHealth, metrics: Metrics) -> None:
@@ -157,7 +157,7 @@ async def _follow(indexer: Indexer, views: Store, condition: PartitionHealth, me
             continue
         condition.report_caught_up()
         for _ in range(_LOOKS):
-            await asyncio.sleep(_LOOK)
+            await asyncio.sleep(_POLL_SECONDS)
             projected = await views.read_checkpoint(condition.partition)
             if projected is not None and projected.offset > indexer.offset:
                 break
@@ -195,17 +195,18 @@ class RemoteSearch:
                 self._outage = ""
             except Unavailable as error:
                 self._outage = str(error)
-            await asyncio.sleep(_PAUSE if self.loading.ready else _RETRY)
+            await asyncio.sleep(_PAUSE_SECONDS if self.loading.ready else _RETRY_SECONDS)
 
     async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
         """Wait until the workers have indexed a fact offset; return whether they have. Raises Unavailable."""
         loop = asyncio.get_running_loop()
-        deadline, pause = loop.time() + seconds, _FIRST_PAUSE
+        deadline = loop.time() + seconds
+        pause = _FIRST_PAUSE_SECONDS
         while (await self.loading.checkpoint(partition) or 0) < offset:
             if loop.time() + pause > deadline:
                 return False
             await asyncio.sleep(pause)
-            pause = min(2 * pause, _LONGEST_PAUSE)
+            pause = min(2 * pause, _MAX_PAUSE_SECONDS)
         return True
 
 

@@ -35,7 +35,7 @@ from mnemolog.workers.log.kafka_expiry import delete_old
 from mnemolog.workers.usage.kafka import KafkaUsage
 
 _log = logging.getLogger(__name__)
-_PAUSE = 5.0
+_PAUSE_SECONDS = 5.0
 _EXPIRE_SECONDS = 60.0
 _MARK_SECONDS = 3_600.0
 
@@ -44,7 +44,7 @@ class UsageFollower:
     """Checks the log for erasures every few seconds, with its own connection."""
 
     def __init__(
-        self, settings: Settings, usage: KafkaUsage, pause: float = _PAUSE, store: Store | None = None
+        self, settings: Settings, usage: KafkaUsage, pause: float = _PAUSE_SECONDS, store: Store | None = None
     ) -> None:
         """`usage` and `store` belong to the caller, who closes them."""
         self._store = store
@@ -91,21 +91,23 @@ class RetainingRole:
     def __init__(self, settings: Settings, watch: Instrumentation) -> None:
         """Does not connect yet."""
         self._settings = settings
-        self._held = Connections(settings)
+        self._connections = Connections(settings)
         self._usage = KafkaUsage(cluster(settings))
-        held = self._held
+        connections = self._connections
         self._files = redis_files(settings)
-        ports = RetentionPorts(self._propose, held.store, self._usage, held.partitions, inbox=KafkaInbox(settings))
+        ports = RetentionPorts(
+            self._propose, connections.store, self._usage, connections.partitions, inbox=KafkaInbox(settings)
+        )
         self._retaining = build_retention_loop(settings, ports, now, watch.metrics, [redis(self._files)])
-        self._following = UsageFollower(settings, self._usage, store=held.store)
+        self._following = UsageFollower(settings, self._usage, store=connections.store)
 
     async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
-        return await asyncio.gather(*map(self._held.commands.submit, envelopes))
+        return await asyncio.gather(*map(self._connections.commands.submit, envelopes))
 
     async def _expire_commands(self) -> None:
         while age := round(self._settings.command_hours * HOUR):
             try:
-                await expire_commands(cluster(self._settings), self._held.store, now() - age)
+                await expire_commands(cluster(self._settings), self._connections.store, now() - age)
             except Unavailable as error:
                 _log.warning("decided commands stay longer than MNEMOLOG_COMMAND_HOURS: %s", error)
             await asyncio.sleep(min(max(age / SECOND, 1.0), _EXPIRE_SECONDS))
@@ -113,7 +115,7 @@ class RetainingRole:
     async def run(self) -> None:
         """Connect as soon as Kafka is available, and work until stopped."""
         try:
-            await self._held.persist()
+            await self._connections.persist()
             async with asyncio.TaskGroup() as group:
                 following = group.create_task(self._following.run())
                 expiring = group.create_task(self._expire_commands())
@@ -123,7 +125,7 @@ class RetainingRole:
         finally:
             await self._files.close()
             await self._usage.close()
-            await self._held.close()
+            await self._connections.close()
 
     async def stop(self) -> None:
         """Make `run` return soon."""

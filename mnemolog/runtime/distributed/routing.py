@@ -20,8 +20,8 @@ from mnemolog.workers.inbox.offsets import has_inbox
 from mnemolog.workers.inbox.router import open_router
 
 _log = logging.getLogger(__name__)
-_RETRY = 1.0
-_LOOK = 10.0
+_RETRY_SECONDS = 1.0
+_POLL_SECONDS = 10.0
 
 
 class RouterRole(WorkerRole):
@@ -38,7 +38,7 @@ class RouterRole(WorkerRole):
             if await self._find_inbox():
                 await super().run()
             with suppress(TimeoutError):
-                async with asyncio.timeout(_LOOK):
+                async with asyncio.timeout(_POLL_SECONDS):
                     await self._stopping.wait()
 
     async def stop(self) -> None:
@@ -80,6 +80,6 @@ async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> 
             except Unavailable as error:
                 condition.report_blocked(str(error))
                 _log.warning("%s", error)
-                await asyncio.sleep(_RETRY)
+                await asyncio.sleep(_RETRY_SECONDS)
 
     yield work

@@ -33,10 +33,10 @@ from mnemolog.workers.sequencer.snapshot_file import SnapshotFolder
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 _log = logging.getLogger(__name__)
-_RETRY = 0.5
+_RETRY_SECONDS = 0.5
 _CAUGHT_UP = 5_000
 """A standby is ready once a round of catching up has found at most so many records."""
-_STANDBY_PAUSE = 0.1
+_STANDBY_PAUSE_SECONDS = 0.1
 _TIDY_SECONDS = 600.0
 _FENCED = 2 * HEARTBEAT
 """Seconds to wait after being fenced: by then a heartbeat has told of any rebalance.
@@ -46,7 +46,7 @@ If another process owns the partition, this work is then cancelled. If not, nobo
 _SAVE_SECONDS = 5.0
 _ERASE_SECONDS = 0.05
 """Seconds between two rounds of an erasure, so that it does not disturb users."""
-_ERASE_AGAIN = 5.0
+_ERASE_AGAIN_SECONDS = 5.0
 _MARK_SECONDS = 3_600.0
 """A quiet partition of the fact topic is not compacted, so a control record is written after this time."""
 _SETTLE_SECONDS = 60.0
@@ -68,11 +68,11 @@ async def _stand_by(sequencing: SequencerLoop, condition: PartitionHealth, assig
             condition.report_blocked("catches up, while another sequencer still decides")
             if await sequencing.catch_up() <= _CAUGHT_UP:
                 assignment.report_caught_up(partition)
-                await asyncio.sleep(_STANDBY_PAUSE)
+                await asyncio.sleep(_STANDBY_PAUSE_SECONDS)
         except Unavailable as error:
             condition.report_blocked(str(error))
             _log.warning("partition %d: %s", partition, error)
-            await asyncio.sleep(_RETRY)
+            await asyncio.sleep(_RETRY_SECONDS)
 
 
 async def sequence(
@@ -105,7 +105,7 @@ async def sequence(
         except Unavailable as error:
             condition.report_blocked(str(error))
             _log.warning("partition %d: %s", partition, error)
-            await asyncio.sleep(_RETRY)
+            await asyncio.sleep(_RETRY_SECONDS)
         finally:
             sequencing.save()
         await settled()
@@ -132,7 +132,8 @@ async def _decide(
                 sequencing.save()
                 saved = now
             if transaction is not None:
-                written, settled = now, False
+                written = now
+                settled = False
                 decided.set()
                 continue  # `step` waits at the end of the log, so this loop does not spin
             condition.report_caught_up()
@@ -171,7 +172,7 @@ async def _erase(
                 proposed = (await log.append(condition.partition, records))[-1]
             except Unavailable as error:  # commands are still decided; if the right to write is missing, this may last
                 _log.warning("partition %d: erasing is delayed: %s", condition.partition, error)
-                await asyncio.sleep(_ERASE_AGAIN)
+                await asyncio.sleep(_ERASE_AGAIN_SECONDS)
                 decided.set()
 
 
@@ -183,11 +184,11 @@ async def _open_work(
     signatory = Signatory(settings)
 
     async def work(condition: PartitionHealth) -> None:
-        with ExitStack() as held:
+        with ExitStack() as stack:
 
             @cache
             def database() -> sqlite3.Connection:
-                return held.enter_context(closing(snapshots.open(condition.partition)))
+                return stack.enter_context(closing(snapshots.open(condition.partition)))
 
             create = partial(_create_sequencing, settings, log, database, condition, watch)
             await _stand_by(create(), condition, assignment)

@@ -39,8 +39,8 @@ from mnemolog.workers.log.sqlite_packing import REMEDY
 FORMAT = "mnemolog/backup/1"
 DATABASE, ERASURES, MANIFEST = "mnemolog.db", "erasures.jsonl", "manifest.json"
 TAR = ".tar"
-_PAGES = 2_000
-_BLOCK = 1 << 20
+_PAGES_PER_STEP = 2_000
+_BLOCK_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +140,7 @@ def _copy(source: Folder, target: Path, on_progress: OnProgress) -> str:
         def step(_: int, left: int, whole: int) -> None:
             on_progress("copying pages", whole - left, whole)
 
-        database.backup(copy, pages=_PAGES, progress=step)
+        database.backup(copy, pages=_PAGES_PER_STEP, progress=step)
         database.execute("COMMIT")
         (said,) = copy.execute("PRAGMA quick_check(1)").fetchone()
         if said != "ok":
@@ -151,9 +151,11 @@ def _copy(source: Folder, target: Path, on_progress: OnProgress) -> str:
 
 def digest_of(path: Path, on_progress: OnProgress) -> str:
     """Return the SHA-256 of a file, as hex."""
-    digest, done, whole = hashlib.sha256(), 0, path.stat().st_size
+    digest = hashlib.sha256()
+    done = 0
+    whole = path.stat().st_size
     with path.open("rb") as file:
-        while block := file.read(_BLOCK):
+        while block := file.read(_BLOCK_BYTES):
             digest.update(block)
             done += len(block)
             on_progress("reading bytes", done, whole)

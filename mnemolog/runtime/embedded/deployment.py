@@ -28,8 +28,8 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.sqlite import next_offset
 from mnemolog.workers.log.sqlite_packing import REMEDY
 
-_POLL = 0.2
-_PAGE = 1_000
+_POLL_SECONDS = 0.2
+_PAGE_RECORDS = 1_000
 
 
 class DataFolder:
@@ -118,13 +118,15 @@ class DataFolder:
         """Yield the newest outcomes, then new ones as they come."""
         log = require_folder(self._settings).log()
         try:
-            at, limit = max(0, await log.outcomes_end(0) - last), last
+            at = max(0, await log.outcomes_end(0) - last)
+            limit = last
             while True:
                 found = await log.outcomes(0, at, limit)
                 yield [PartitionOutcome(0, decode_outcome(record)) for _, record in found]
-                at, limit = (found[-1][0] + 1 if found else at), _PAGE
+                at = found[-1][0] + 1 if found else at
+                limit = _PAGE_RECORDS
                 if not found:
-                    await asyncio.sleep(_POLL)
+                    await asyncio.sleep(_POLL_SECONDS)
         finally:
             await log.close()
 
@@ -148,7 +150,8 @@ class DataFolder:
     async def read_view_status(self) -> tuple[str, Sequence[PartitionProgress]]:
         """Return how far the views are behind the log. A folder has only one version of them."""
         folder = require_folder(self._settings)
-        views, log = await open_views(folder), folder.log()
+        views = await open_views(folder)
+        log = folder.log()
         try:
             return "1", await progress(log, views, 1)
         finally:

@@ -97,12 +97,12 @@ class PendingCallers:
         self._waiting.clear()
 
 
-_BATCH = 500
+_BATCH_COMMANDS = 500
 _ALONE, BESIDE = 50, 3
 """Proposals in a round: without and with users who write. With 15 instead of 3, users waited three times as long."""
-_WRITING = 1.0
+_WRITING_SECONDS = 1.0
 """Seconds after a user's last command during which users count as writing."""
-_CROWD, _PAUSE = 4, 0.001
+_CROWD, _PAUSE_SECONDS = 4, 0.001
 
 
 class Inbox:
@@ -131,7 +131,7 @@ class Inbox:
     @property
     def users_write(self) -> bool:
         """Whether a user's command was taken recently."""
-        return time.monotonic() - self._written < _WRITING
+        return time.monotonic() - self._written < _WRITING_SECONDS
 
     def take(self, seconds: float) -> list[PendingCommand]:
         """Wait up to `seconds` for a command, then return all that are there, and some proposals."""
@@ -140,7 +140,7 @@ class Inbox:
             if not self._proposals:
                 _add(taken, self._commands.get(timeout=seconds))
                 self._gather()
-            while len(taken) < _BATCH:
+            while len(taken) < _BATCH_COMMANDS:
                 _add(taken, self._commands.get_nowait())
         self._together = len(taken) if len(taken) >= _CROWD else 0
         if taken:
@@ -152,7 +152,7 @@ class Inbox:
         known = 0
         while known < (there := 1 + self._commands.qsize()) < self._together:
             known = there
-            time.sleep(_PAUSE)
+            time.sleep(_PAUSE_SECONDS)
 
     def take_all(self) -> Iterator[PendingCommand]:
         """Take out all proposals, while other threads may add more."""

@@ -150,7 +150,8 @@ class Parts:
     def _make_retention(self) -> HostedThread:
         from mnemolog.projections.edge_index.migration import drop_forgotten  # loads the vector engine
 
-        folder, core = self._folder, self.core
+        folder = self._folder
+        core = self.core
         places = [vectors(folder.vectors), core.not_scrubbed]
         ports = RetentionPorts(
             core.commands.propose, core.store, folder.usage(), tidy=partial(drop_forgotten, folder.vectors)

@@ -125,7 +125,8 @@ class Pipeline:
     def may_have_work(self) -> bool:
         """Return whether the state is unsaved, or the file has changed since the last call, by whichever process."""
         (version,) = self._snapshot_connection.execute("PRAGMA data_version").fetchone()
-        before, self._data_version = self._data_version, version
+        before = self._data_version
+        self._data_version = version
         return version != before or bool(self.sequencer.state.unsaved)
 
     def report_progress(self) -> None:

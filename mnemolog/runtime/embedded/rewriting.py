@@ -29,7 +29,8 @@ class NightlyRewrite:
         """Rewrite the file if rows were erased and it is time for that; return whether it was done."""
         if not await self._log.copies():
             return False
-        night, done = self._night(now()), self._done.read()
+        night = self._night(now())
+        done = self._done.read()
         if done is None:  # after the first start, wait for the next night
             self._done.write(night)
             done = night

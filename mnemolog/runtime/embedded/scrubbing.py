@@ -22,9 +22,9 @@ from mnemolog.workers.log.sqlite import SqliteLog
 
 LONG = 2.0
 """Seconds of waiting that are worth a message."""
-_PATIENCE = 5.0
+_PATIENCE_SECONDS = 5.0
 """Seconds to wait for a reader of the write-ahead log, or for whoever is just closing the index."""
-_PAUSE = 0.02
+_PAUSE_SECONDS = 0.02
 PurgeOpenIndex = Callable[[Sequence[str]], Awaitable[bool]]
 """Removes memories from the folder's index if this process has it open; returns whether it has."""
 
@@ -66,12 +66,12 @@ async def scrub_database(folder: Folder, log: SqliteLog) -> None:
             f"overwriting erased data takes about {sqlite_scrub.estimate_rewrite_seconds(folder.database):.0f} s",
         )
     done = await log.rewrite()
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _PATIENCE_SECONDS
     while not done:
         if time.monotonic() > deadline:
             message = "another connection is reading the database"
             raise Unavailable(message)
-        await asyncio.sleep(_PAUSE)
+        await asyncio.sleep(_PAUSE_SECONDS)
         done = await log.cut_off()
 
 
@@ -93,14 +93,14 @@ async def _purge_index(path: Path, gone: Sequence[str], purge_open: PurgeOpenInd
     from mnemolog.projections.edge_index.folder import identity_in
     from mnemolog.projections.edge_index.index import EdgeVectors
 
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _PATIENCE_SECONDS
     while (identity := identity_in(path)) and not (purge_open and await purge_open(gone)):
         try:
             index = EdgeVectors.open(path, model=identity.model, dimension=identity.dimension)
         except Unavailable:
             if time.monotonic() > deadline:
                 raise
-            await asyncio.sleep(_PAUSE)
+            await asyncio.sleep(_PAUSE_SECONDS)
             continue
         try:
             await index.purge(gone)

@@ -32,13 +32,13 @@ from mnemolog.workers.log.sqlite_packing import unpack_headers
 _log = logging.getLogger(__name__)
 SHARE = 0.005
 """Share of a core that the check may use."""
-_STEP = 50
+_STEP_RECORDS = 50
 """Facts or rows in one step."""
-_LONGEST = 60.0
-_FIRST = 1.0
-_AGAIN = 86_400.0
+_MAX_PAUSE_SECONDS = 60.0
+_FIRST_PAUSE_SECONDS = 1.0
+_RECHECK_SECONDS = 86_400.0
 """Seconds until an unchanged file is checked again, because disks can fail."""
-_MOMENT = 0.05
+_POLL_SECONDS = 0.05
 _SAID = 20
 _ALL = -1
 _MEND = "Start the server again: it makes all of that anew from the log."
@@ -89,12 +89,15 @@ class SelfCheck:
     async def _run_forever(self) -> None:
         database = self._connect()
         try:
-            checked, at = -1, 0.0
+            checked = -1
+            at = 0.0
             while True:
-                await asyncio.sleep(min(_FIRST, self._between))  # a server has other work right after its start
+                await asyncio.sleep(
+                    min(_FIRST_PAUSE_SECONDS, self._between)
+                )  # a server has other work right after its start
                 try:
                     (version,) = database.execute("PRAGMA data_version").fetchone()  # changes with each write by others
-                    if version != checked or self._views or self._facts or time.monotonic() - at > _AGAIN:
+                    if version != checked or self._views or self._facts or time.monotonic() - at > _RECHECK_SECONDS:
                         await self.round()
                         checked, at = version, time.monotonic()
                     else:
@@ -107,7 +110,8 @@ class SelfCheck:
 
     async def round(self) -> None:
         """Check everything once."""
-        views, facts = dict[str, str](), set[str]()
+        views = dict[str, str]()
+        facts = set[str]()
         begun = self._clock()
         database = self._connect()
         try:
@@ -116,11 +120,12 @@ class SelfCheck:
                 self._record_differences(database, of_views, of_facts)
                 views |= of_views
                 facts.update(of_facts)
-                await asyncio.sleep(min(_LONGEST, (time.thread_time() - used) / self._share))
+                await asyncio.sleep(min(_MAX_PAUSE_SECONDS, (time.thread_time() - used) / self._share))
                 used = time.thread_time()
         finally:
             database.close()
-        self._views, self._facts = views, facts
+        self._views = views
+        self._facts = facts
         if not (views or facts or self._store.altered):
             self._whole = begun
             self._done.write(begun)
@@ -145,14 +150,15 @@ Found = tuple[Mapping[str, str], Sequence[str]]
 
 async def _round(database: sqlite3.Connection) -> AsyncIterator[Found]:
     """Yield the results of each step."""
-    views, name = SqliteDump(database), ""
+    views = SqliteDump(database)
+    name = ""
     while names := _list_next_streams(database, name):
         name = names[-1]
         async for found in _check_streams(database, views, names):
             yield found
     at = 0
     while rows := database.execute(
-        "SELECT id, key, fields, checksum FROM view_rows WHERE id > ? ORDER BY id LIMIT ?", (at, _STEP)
+        "SELECT id, key, fields, checksum FROM view_rows WHERE id > ? ORDER BY id LIMIT ?", (at, _STEP_RECORDS)
     ).fetchall():
         at = rows[-1][0]
         edited = {key: f"row {key} was edited" for _, key, text, said in rows if said != checksum(key, text or "")}
@@ -161,7 +167,7 @@ async def _round(database: sqlite3.Connection) -> AsyncIterator[Found]:
     counted = '(SELECT count(*) FROM view_places p WHERE p."index" = i.id)'
     while sizes := database.execute(
         f"SELECT id, size, {counted} FROM view_indexes i WHERE id > ? ORDER BY id LIMIT ?",  # noqa: S608 -- ours
-        (at, _STEP),
+        (at, _STEP_RECORDS),
     ).fetchall():
         at = sizes[-1][0]
         wrong = [(f"index {index}", size, there) for index, size, there in sizes if size != there]
@@ -171,7 +177,7 @@ async def _round(database: sqlite3.Connection) -> AsyncIterator[Found]:
 def _list_next_streams(database: sqlite3.Connection, name: str) -> list[str]:
     """Return the names of the next streams to check: several small ones, or a large one."""
     names: list[str] = []
-    room = _STEP
+    room = _STEP_RECORDS
     while room > 0:
         found = database.execute(
             "SELECT stream FROM facts WHERE stream > ? ORDER BY stream LIMIT 1", (name,)
@@ -180,7 +186,7 @@ def _list_next_streams(database: sqlite3.Connection, name: str) -> list[str]:
             break
         (name,) = found
         sql = "SELECT count(*) FROM (SELECT 1 FROM facts WHERE stream = ? LIMIT ?)"
-        (size,) = database.execute(sql, (name, _STEP + 1)).fetchone()
+        (size,) = database.execute(sql, (name, _STEP_RECORDS + 1)).fetchone()
         if size > room and names:
             break
         names.append(name)
@@ -197,7 +203,7 @@ def _is_orphan(database: sqlite3.Connection, key: str) -> bool:
 async def _check_streams(database: sqlite3.Connection, views: SqliteDump, names: Sequence[str]) -> AsyncIterator[Found]:
     """Read the facts of these streams, then compare their rows. Each step also reads new facts."""
     some = StreamSubset(project)
-    limit = _STEP if len(names) == 1 else _ALL
+    limit = _STEP_RECORDS if len(names) == 1 else _ALL
     while len(records := _select_facts(database, names, some.offset, limit)) == limit:
         some.take(records)
         yield {}, []
@@ -209,10 +215,10 @@ async def _check_streams(database: sqlite3.Connection, views: SqliteDump, names:
             if rows is None:
                 some.finish()
                 rows = some.rows
-            await some.compare(views, rows[:_STEP])
+            await some.compare(views, rows[:_STEP_RECORDS])
         finally:
             database.execute("COMMIT")
-        rows = rows[_STEP:]
+        rows = rows[_STEP_RECORDS:]
         yield some.of_views, some.of_log.said
 
 
@@ -229,4 +235,4 @@ async def _begin(database: sqlite3.Connection, views: SqliteDump) -> None:
         if not database.execute(_BEHIND, (at.offset if at else 0,)).fetchone():
             return
         database.execute("COMMIT")
-        await asyncio.sleep(_MOMENT)
+        await asyncio.sleep(_POLL_SECONDS)

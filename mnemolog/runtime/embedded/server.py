@@ -59,7 +59,8 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
 
 def _print_access(settings: Settings, folder: Folder, parts: Parts, url: str, *, first: bool) -> None:
     """Print a link to the console, and a token if nobody could come in otherwise."""
-    queries, tenant = StoreQueries(parts.core.store), choose_tenant(folder, DEFAULT)
+    queries = StoreQueries(parts.core.store)
+    tenant = choose_tenant(folder, DEFAULT)
     needs_token = first or asyncio.run(lacks_credentials(settings, queries, folder, tenant))
     if needs_token:
         print_first_token(parts.core.commands, url, tenant)

@@ -30,7 +30,9 @@ def choose_tenant(folder: Folder, first: str = LOCAL) -> str:
 
     The choice is remembered: a program's memories must not vanish when another tenant is added.
     """
-    tenants, choice, chosen = list_tenants(folder), folder.path / _CHOICE, b""
+    tenants = list_tenants(folder)
+    choice = folder.path / _CHOICE
+    chosen = b""
     with suppress(OSError):
         chosen = choice.read_bytes()
     if len(tenants) == 1:

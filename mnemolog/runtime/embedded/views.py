@@ -75,14 +75,16 @@ async def _catch_up(folder: Folder, store: SqliteStore) -> None:
 
 
 async def _project_all(log: Log, store: SqliteStore, on_progress: OnProgress) -> int:
-    end, projector = await log.end(0), Projector(log, store)
+    end = await log.end(0)
+    projector = Projector(log, store)
     while await projector.step():
         on_progress("fill", projector.checkpoint.offset, end)
     return end
 
 
 async def _is_behind(folder: Folder, store: SqliteStore) -> bool:
-    log, checkpoint = folder.log(), await store.checkpoint(0)
+    log = folder.log()
+    checkpoint = await store.checkpoint(0)
     try:
         return (checkpoint.offset if checkpoint else 0) < await log.end(0)
     finally:

@@ -24,7 +24,7 @@ from mnemolog.service.session_learning import SessionLearning
 from mnemolog.service.token_budget import TokenBudget
 
 _log = logging.getLogger(__name__)
-_PAUSE = 5.0
+_PAUSE_SECONDS = 5.0
 
 
 def build_learner(
@@ -63,7 +63,8 @@ class ExtractionLoop:
         self._sessions = SessionLearning(learner, StoreDue(store, partitions))
         tags = {None, settings.tag_extract_url()}
         self._conversations = IdleLearning(learner, Provenance(store, partitions), now, settings.learn_after, tags)
-        self._idle, self._share = settings.learn_after, share
+        self._idle = settings.learn_after
+        self._share = share
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
@@ -76,15 +77,15 @@ class ExtractionLoop:
 
     async def _work(self) -> None:
         async with asyncio.TaskGroup() as group:
-            group.create_task(_repeat(self._sessions.learn_due, self._share, _PAUSE))
+            group.create_task(_repeat(self._sessions.learn_due, self._share, _PAUSE_SECONDS))
             if self._idle:
-                group.create_task(_repeat(self._conversations.learn_due, self._share, min(_PAUSE, self._idle)))
+                group.create_task(_repeat(self._conversations.learn_due, self._share, min(_PAUSE_SECONDS, self._idle)))
 
 
 async def learn_idle_conversations(settings: Settings, store: Store, learner: Learner) -> None:
     """Learn for one program on a folder, from the messages for its endpoint, until this is cancelled."""
     conversations = IdleLearning(learner, Provenance(store, 1), now, settings.learn_after, {settings.tag_extract_url()})
-    await _repeat(conversations.learn_due, lambda: [0], min(_PAUSE, settings.learn_after))
+    await _repeat(conversations.learn_due, lambda: [0], min(_PAUSE_SECONDS, settings.learn_after))
 
 
 async def _repeat(

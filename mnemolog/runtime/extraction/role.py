@@ -22,15 +22,16 @@ class ExtractionRole:
     """A host calls `run`, and `stop` to end it."""
 
     def __init__(self, settings: Settings) -> None:
-        self._settings, self._held = settings, Connections(settings)
+        self._settings = settings
+        self._connections = Connections(settings)
         self._assignment = Assignment(cluster(settings).for_followers(), FACTS, "extraction", _hold_partition)
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
         """Connect as soon as Kafka is available, and work until stopped."""
         async with AsyncExitStack() as stack:
-            stack.push_async_callback(self._held.close)
-            await self._held.persist()
+            stack.push_async_callback(self._connections.close)
+            await self._connections.persist()
             loop = await self._open_loop(stack)
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._assignment.run())
@@ -43,13 +44,16 @@ class ExtractionRole:
 
     async def _open_loop(self, stack: AsyncExitStack) -> ExtractionLoop:
         """Without a Qdrant server only gateways have vectors, so similar memories are found by their words."""
-        settings, store, partitions = self._settings, self._held.store, self._held.partitions
+        settings = self._settings
+        store = self._connections.store
+        partitions = self._connections.partitions
         vectors = indexed = cast("Any", NoIndex())
         if by_meaning := bool(settings.qdrant and settings.learn_after):
             from mnemolog.runtime.distributed.qdrant import open_remote_search
 
             index = await stack.enter_async_context(open_remote_search(settings))
-            vectors, indexed = index.loading, index.wait_indexed
+            vectors = index.loading
+            indexed = index.wait_indexed
         search = ScopedSearch(
             store,
             vectors,
@@ -59,7 +63,7 @@ class ExtractionRole:
             partitions=partitions,
             cache_bytes=settings.search_cache_mib << 20,
         )
-        propose = propose_each(self._held.commands.submit)
+        propose = propose_each(self._connections.commands.submit)
         learner = build_learner(settings, propose, store, partitions, search, vectors if by_meaning else None)
         return ExtractionLoop(settings, store, learner, partitions, lambda: sorted(self._assignment.partitions))
 

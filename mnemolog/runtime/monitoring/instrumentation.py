@@ -172,7 +172,8 @@ class WatchedSearch:
 
     @contextmanager
     def _time_search(self) -> Iterator[None]:
-        begun, result = time.perf_counter(), "refused"
+        begun = time.perf_counter()
+        result = "refused"
         try:
             yield
             result = "found"

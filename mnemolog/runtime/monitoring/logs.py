@@ -24,7 +24,7 @@ from mnemolog.domain.values.errors import MnemologError
 
 FORMATS = ("text", "json")
 _LINE = "%(asctime)s %(levelname)s %(name)s: %(message)s"
-_AGAIN = 10.0
+_REPEAT_SECONDS = 10.0
 _OF_REQUESTS = ("mnemolog.requests", "mnemolog.gateway")
 _trace: ContextVar[str] = ContextVar("trace", default="")
 _Raised = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
@@ -69,9 +69,10 @@ class _RepeatFilter(logging.Filter):
         """Return whether to write a line."""
         if record.levelno < logging.WARNING or record.exc_info or record.name.startswith(_OF_REQUESTS):
             return True
-        line, now = f"{record.name} {record.msg} {record.args}", time.monotonic()
+        line = f"{record.name} {record.msg} {record.args}"
+        now = time.monotonic()
         with self._lock:
-            while self._written and now - next(iter(self._written.values())) >= _AGAIN:
+            while self._written and now - next(iter(self._written.values())) >= _REPEAT_SECONDS:
                 del self._written[next(iter(self._written))]
             if line in self._written:
                 return False

@@ -166,7 +166,8 @@ class Metrics:
         self.transactions.observe(seconds)
         self.facts.inc(len(transaction.facts))
         self.dead_letters.inc(len(transaction.dead_letters))
-        tally, reasons = Tally[tuple[str, str]](), Tally[tuple[str, str]]()
+        tally = Tally[tuple[str, str]]()
+        reasons = Tally[tuple[str, str]]()
         for kind, outcome in list_decisions(taken, transaction):
             result = result_of(outcome)
             tally[kind, result] += 1

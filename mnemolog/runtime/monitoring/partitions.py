@@ -17,7 +17,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import SECOND
 from mnemolog.runtime.monitoring.metrics import Metrics
 
-_SILENCE = 20.0
+_SILENCE_SECONDS = 20.0
 """Seconds without a report after which a task counts as hanging. A step takes milliseconds; idle tasks report, too."""
 
 
@@ -39,7 +39,7 @@ class PartitionHealth:
     def trouble(self) -> str:
         """Why the work has stopped; empty if it has not."""
         silent = time.monotonic() - self._told
-        if not self.waiting and silent > _SILENCE:
+        if not self.waiting and silent > _SILENCE_SECONDS:
             return f"nothing has answered for {silent:.0f} s"
         return self.waiting
 

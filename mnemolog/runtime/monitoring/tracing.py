@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 Attributes = Mapping[str, str | int | float]
 _NAME = "mnemolog"
 _ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
-_SECOND = 1_000_000_000
+_NANOS_PER_SECOND = 1_000_000_000
 
 
 class OpenSpan(Protocol):
@@ -100,7 +100,7 @@ class Otel:
         end = time.time_ns()
         parent = self._context.extract({"traceparent": trace})
         span = self._tracer.start_span(
-            name, parent, SpanKind.CONSUMER, attributes, start_time=end - int(seconds * _SECOND)
+            name, parent, SpanKind.CONSUMER, attributes, start_time=end - int(seconds * _NANOS_PER_SECOND)
         )
         span.end(end)
 

@@ -42,7 +42,8 @@ class SteadyClock:
 
     def now(self) -> int:
         """Return the time in µs since 1970."""
-        shown, running = time.time_ns() // 1_000, _read_uptime()
+        shown = time.time_ns() // 1_000
+        running = _read_uptime()
         before, then = self._seen
         expected = before + running - then
         if abs(shown - expected) < FAR:

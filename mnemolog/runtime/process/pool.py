@@ -21,7 +21,7 @@ from mnemolog.runtime.process import setup
 
 SHARED_FROM = 20_000
 """With fewer records, one process is faster: starting others takes a second."""
-_POLL = 0.1
+_POLL_SECONDS = 0.1
 T = TypeVar("T")
 
 
@@ -48,7 +48,7 @@ class Processes:
         """Call a function with each of these arguments, and one for its progress; yield results as they come."""
         going = {self.pool.submit(work, *arguments, _ProgressSender(self.said)) for arguments in each}
         while going:
-            await asyncio.sleep(_POLL)
+            await asyncio.sleep(_POLL_SECONDS)
             ready = {future for future in going if future.done()}
             self._relay_progress()
             for future in ready:

@@ -7,7 +7,7 @@ import time
 from types import TracebackType
 from typing import Self
 
-_EVERY = 5.0
+_REPORT_SECONDS = 5.0
 
 
 class ProgressBar:
@@ -47,6 +47,6 @@ class ProgressBar:
             self._progress.update(self._tasks[what], completed=done, total=whole or None)
         elif self._terminal_only:
             return
-        elif time.monotonic() - self._said.get(what, -_EVERY) >= _EVERY or done == whole:
+        elif time.monotonic() - self._said.get(what, -_REPORT_SECONDS) >= _REPORT_SECONDS or done == whole:
             self._said[what] = time.monotonic()
             sys.stderr.write(f"{what}: {done:,}{f' of {whole:,}' if whole else ''}\n")

@@ -21,7 +21,7 @@ from mnemolog.http_client import create_client
 
 _COMMAND = [sys.executable, "-m", "mnemolog.runtime.cli"]
 _READY_SECONDS = 180
-_POLL = 0.1
+_POLL_SECONDS = 0.1
 
 
 class ServerProcess:
@@ -72,7 +72,7 @@ class ServerProcess:
                 reason = response.json().get("reasons", {}).get("search", "")
                 if reason.startswith(NOT_LOADED):  # no waiting helps
                     raise Unavailable(reason)
-            time.sleep(_POLL)
+            time.sleep(_POLL_SECONDS)
         message = f"the server did not become ready; see {self._log.name}"
         raise Unavailable(message)
 

@@ -16,13 +16,13 @@ import os
 import sys
 
 _YOUNG, _MIDDLE, _OLD = 50_000, 20, 100
-_TURN = 0.0005
+_SWITCH_SECONDS = 0.0005
 
 
 def set_up() -> None:
     """Configure the garbage collector and the switching of threads."""
     gc.set_threshold(_YOUNG, _MIDDLE, _OLD)
-    sys.setswitchinterval(_TURN)
+    sys.setswitchinterval(_SWITCH_SECONDS)
 
 
 def disable_onnx_telemetry() -> None:

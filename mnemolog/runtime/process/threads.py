@@ -20,8 +20,8 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 _log = logging.getLogger(__name__)
-_MOMENT = 1.0
-_LOADING = 10.0
+_JOIN_SECONDS = 1.0
+_LOADING_SECONDS = 10.0
 
 
 class DetachedThread(threading.Thread):
@@ -35,7 +35,7 @@ class DetachedThread(threading.Thread):
 def join_thread(thread: threading.Thread, what: str) -> None:
     """Wait for a thread that has been told to end. Log it if that takes more than a moment."""
     if thread.is_alive():
-        thread.join(_MOMENT)
+        thread.join(_JOIN_SECONDS)
     if thread.is_alive():
         _log.info("stopping: waiting for %s", what)
         thread.join()
@@ -79,7 +79,7 @@ def finish_loading() -> None:
     """Wait some seconds for detached threads. For programs that are not ours to end directly, as `leave` does."""
     for thread in threading.enumerate():
         if isinstance(thread, DetachedThread):
-            thread.join(_LOADING)
+            thread.join(_LOADING_SECONDS)
 
 
 def leave(code: int) -> int:

@@ -167,7 +167,8 @@ class Mender:
 
     def _insert(self, opening: Opening) -> None:
         """Store an opening at its own ordinal, or else at the first free one after the facts that are older."""
-        slot, database = find_slot(opening.draft.stream), self._salvage.database
+        slot = find_slot(opening.draft.stream)
+        database = self._salvage.database
         ordinal = opening.ordinal
         if ordinal is None:
             sql = "SELECT coalesce(max(ordinal) + 1, 0) FROM facts WHERE slot = ? AND time < ?"
@@ -188,7 +189,8 @@ class Mender:
         return self._store(draft, max(time, last_time), max(self._get_ordinals(slot), default=-1) + 1, source)
 
     def _store(self, draft: Draft, time: int, ordinal: int, source: int) -> FactRecord:
-        slot, secret = find_slot(draft.stream), secrets.token_bytes(32)
+        slot = find_slot(draft.stream)
+        secret = secrets.token_bytes(32)
         tenant = tenant_of(draft.stream)
         case = DecisionContext(str(uuid.uuid4()), tenant, ACTOR, slot, secret, _NO_COMMAND, time, self._rules)
         _, record = seal(
@@ -226,7 +228,9 @@ def _renumber(stream: str, records: list[FactRecord]) -> list[FactRecord]:
     erasures = [fact.payload for fact, _ in facts.values() if isinstance(fact.payload, Erased)]
     links = {gone.ordinal: bytes.fromhex(gone.link) for erasure in erasures for gone in erasure.took}
     versions = {ordinal: version for version, ordinal in enumerate(sorted(facts.keys() | links.keys()))}
-    chain, time, messages = hash_chain.start(stream), 0, 0
+    chain = hash_chain.start(stream)
+    time = 0
+    messages = 0
     renumbered = []
     for ordinal, version in versions.items():
         if ordinal not in facts:
@@ -236,7 +240,8 @@ def _renumber(stream: str, records: list[FactRecord]) -> list[FactRecord]:
         messages += isinstance(fact.payload, message.MessageAdded)
         if isinstance(fact.payload, Erased):
             record = replace(record, value=_correct_erasure(record.value or b"", versions, messages))
-        key, time = fact_key(stream, version), max(fact.time, time + 1)
+        key = fact_key(stream, version)
+        time = max(fact.time, time + 1)
         headers = {**record.headers, "version": str(version), "ce_id": key, "ce_time": to_text(time)}
         chain = hash_chain.extend(chain, link_of(FactRecord(key, headers, record.value)))
         renumbered.append(FactRecord(key, headers | {"chain": chain.hex()}, record.value))

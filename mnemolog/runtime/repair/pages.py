@@ -72,30 +72,36 @@ class PageFile:
         """Find the committed frames. SQLite drops all after a damaged one; here only that frame's page is lost."""
         header = _read_at(self._log, 0, _WAL_HEADER_BYTES).ljust(_WAL_HEADER_BYTES, b"\0")
         order = ">" if header.startswith(_BIG_ENDIAN_WAL) else "<"
-        salts, before = header[16:24], header[24:]
-        frame_bytes, end = _FRAME_HEADER_BYTES + self.page_bytes, self._log.seek(0, 2)
+        salts = header[16:24]
+        before = header[24:]
+        frame_bytes = _FRAME_HEADER_BYTES + self.page_bytes
+        end = self._log.seek(0, 2)
         starts = range(_WAL_HEADER_BYTES, end - frame_bytes + 1, frame_bytes)
         if starts and _compute_checksum(header[:24], bytes(8), order) != before:
             heads = (_read_at(self._log, start + 8, 8) for start in starts)
             salts = next((candidate for candidate in heads if any(candidate)), salts)
             self.damage.frames += 1
         pending: dict[int, int | None] = {}
-        damaged, follows_gap = 0, self.damage.frames > 0
+        damaged = 0
+        follows_gap = self.damage.frames > 0
         for start in starts:
             frame = _read_at(self._log, start, frame_bytes).ljust(frame_bytes, b"\0")
             number, pages_after_commit = struct.unpack_from(">II", frame)
             if frame[8:16] != salts:  # left from before the log restarted, unless a commit follows
-                damaged, follows_gap = damaged + 1, True
+                damaged = damaged + 1
+                follows_gap = True
                 continue
             intact = follows_gap or _compute_checksum(frame[:8] + frame[24:], before, order) == frame[16:24]
-            before, follows_gap = frame[16:24], False
+            before = frame[16:24]
+            follows_gap = False
             pending[number] = start + _FRAME_HEADER_BYTES if intact else None
             damaged += not intact
             if pages_after_commit:
                 self._frames |= pending
                 self.page_count = pages_after_commit
                 self.damage.frames += damaged
-                pending, damaged = {}, 0
+                pending = {}
+                damaged = 0
 
 
 class RecordReader:
@@ -183,7 +189,8 @@ class _TreePage:
 
     def _read_cell(self, start: int) -> Record:
         size, start = _read_varint(self._page, start)
-        rowid, usable = None, len(self._page)
+        rowid = None
+        usable = len(self._page)
         most_here = (usable - 12) * 64 // 255 - 23
         if self._kind == _TABLE_LEAF:
             rowid, start = _read_varint(self._page, start)

@@ -178,7 +178,8 @@ class Salvage:
         )
         for stream, links in groupby(rows, itemgetter(0)):
             # After an altered fact, either its stated chain or the computed one is right. After a gap, none is known.
-            chains, following = {hash_chain.start(stream)}, 0
+            chains = {hash_chain.start(stream)}
+            following = 0
             for _, version, link, stated in links:
                 chains = {hash_chain.extend(chain, link) for chain in chains} if version == following else set()
                 following = version + 1

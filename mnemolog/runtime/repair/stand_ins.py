@@ -77,7 +77,8 @@ def _order_events(stream: str, openings: list[Opening], opened: Mapping[str, int
     """An updated event's row has the time of the update, but the event must be appended before the next one."""
     times = {**opened, **{opening.draft.subject: opening.time for opening in openings}}
     order = sorted(times, key=lambda subject: -1 if subject == own_id(stream) else session.sequence_of(subject))
-    late, earliest_after = set(), None
+    late = set()
+    earliest_after = None
     for subject in reversed(order):
         if earliest_after is not None and times[subject] >= earliest_after and subject not in opened:
             late.add(subject)
@@ -117,7 +118,8 @@ def _make_opening(stream: str, subject: str, row: Row) -> Payload | None:
 
 def make_changes(stream: str, facts: Iterable[Fact], rows: Rows) -> Iterator[Draft]:
     """Yield the facts after which a stream gives these rows. A credential without a row is revoked."""
-    projected, kind = _project_rows(facts), kind_of(stream)
+    projected = _project_rows(facts)
+    kind = kind_of(stream)
     for key, present in projected.items():
         row_kind, identifier = key.split("/")[-2:]
         subject = find_subject(stream, key) or own_id(stream)

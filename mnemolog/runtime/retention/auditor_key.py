@@ -12,7 +12,7 @@ from mnemolog.domain.text_files import text_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
-_SEED = 32
+_SEED_BYTES = 32
 
 
 def load_key(settings: Settings, *, make: bool = False) -> HeadKey:
@@ -24,7 +24,7 @@ def load_key(settings: Settings, *, make: bool = False) -> HeadKey:
     if make and not file.exists():
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with os.fdopen(descriptor, "w") as opened:
-            opened.write(secrets.token_bytes(_SEED).hex() + "\n")
+            opened.write(secrets.token_bytes(_SEED_BYTES).hex() + "\n")
     return read_key(file)
 
 

@@ -123,7 +123,8 @@ class _Application:
 
     async def erase(self, things: set[ErasureRecord]) -> None:
         """Erase, hide or revoke things. Large ones go in steps, so this searches again until nothing is left."""
-        left, kept = things, set[ErasureRecord]()
+        left = things
+        kept = set[ErasureRecord]()
         done = {thing for thing in things if thing.how == "erased"}  # if no command takes them, the eraser does
         deadline = time.monotonic() + _PATIENCE_SECONDS
         while left:
@@ -136,7 +137,8 @@ class _Application:
                     kept.add(thing)
             returned = await find_returned(self._here.log, self._here.partitions, self._erasures, self._on_progress)
             kept &= returned.things
-            before, left = left, {thing for thing in returned.things - kept if thing.how == "erased"}
+            before = left
+            left = {thing for thing in returned.things - kept if thing.how == "erased"}
             if left != before or any(isinstance(result, Accepted) for result in results):
                 deadline = time.monotonic() + _PATIENCE_SECONDS
             elif time.monotonic() < deadline:
@@ -158,7 +160,9 @@ class _Application:
     async def place_holds(self, names: dict[str, str]) -> None:
         """Hold the people whom the list holds, and name those whose erasure it knows as unfinished."""
         for line in self._erasures.people:
-            tenant, note, user = tenant_of(line.stream), own_id(line.stream), names.get(line.stream)
+            tenant = tenant_of(line.stream)
+            note = own_id(line.stream)
+            user = names.get(line.stream)
             if line.how == "erasing":
                 if user is not None and await self._is_unerased(tenant, user):
                     self.result.warnings.append(

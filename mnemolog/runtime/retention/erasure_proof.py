@@ -80,18 +80,21 @@ class Inspector:
 
         Raises NothingErased, also for what is not of `tenant`; Corrupt; Unavailable.
         """
-        partitions, slot = self.deployment.partitions, AuditSubject(stream=named).slot
+        partitions = self.deployment.partitions
+        slot = AuditSubject(stream=named).slot
         if slot is None:
             raise _make_unknown_stream_error(named)
         home = partition_of(slot, partitions)
         scan = await self._read("", [slot], lambda log: _scan_stream(log, home, named, event, tenant))
-        found, commands = _make_footprint(scan, home), None
+        found = _make_footprint(scan, home)
+        commands = None
         if found.wide:
             some = range(partitions) if found.slots is None else {partition_of(one, partitions) for one in found.slots}
             await self._read(found.tenant, found.slots, lambda log: scan_slots(log, some, found))
         elif self.read_commands:
             commands = await self._read("", (), lambda log: count_kept_commands(log, home, scan))
-        remains, unseen = [await self._search_views(found.things)], list[str]()
+        remains = [await self._search_views(found.things)]
+        unseen = list[str]()
         if memories := sorted(own_id(one) for one in found.things if kind_of(one) == "memory"):
             remains += await self._search_vectors(memories, unseen)
         if found.queries is not None:
@@ -113,7 +116,8 @@ class Inspector:
         return await asyncio.to_thread(asyncio.run, run())
 
     async def _search_views(self, things: Iterable[str]) -> Remainder:
-        keys, rows = defaultdict[int, list[str]](list), Counter[int]()
+        keys = defaultdict[int, list[str]](list)
+        rows = Counter[int]()
         for thing in things:
             if (slot := _find_slot(thing)) is not None:
                 keys[partition_of(slot, self.deployment.partitions)].append(thing)
@@ -149,7 +153,8 @@ async def _scan_stream(log: Facts, partition: int, named: str, event: int | None
     records = await collect_records(log, [partition], AuditSubject(stream=named).wants)
     if not records or tenant not in {None, records[0].headers["tenant"]}:
         raise _make_unknown_stream_error(named)
-    stream, entry = records[0].headers["stream"], None
+    stream = records[0].headers["stream"]
+    entry = None
     if event is not None:
         entry = session.entry(event)
     elif kind_of(stream) == "group" and "/" not in named:  # a group has its first message's id, so it is named in full

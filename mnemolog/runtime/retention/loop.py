@@ -28,7 +28,7 @@ from mnemolog.service.backlog import Inbox
 from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionReport
 
 _log = logging.getLogger(__name__)
-_PAUSE = 5.0
+_PAUSE_SECONDS = 5.0
 _SAID = {"timers": "timers and graces", "sweep": "the nightly sweep"}
 
 
@@ -42,7 +42,7 @@ class RetentionLoop:
         done: LastRunFile,
         clock: Callable[[], int],
         metrics: Metrics,
-        pause: float = _PAUSE,
+        pause: float = _PAUSE_SECONDS,
         places: Sequence[WaitingPlace] = (),
         *,
         tidy: Callable[[], None] = lambda: None,
@@ -89,7 +89,8 @@ class RetentionLoop:
         now = self._clock()
         if self._people is not None:
             await self._people.step(now)
-        night, done = self._nightly.last(now), self._done.read()
+        night = self._nightly.last(now)
+        done = self._done.read()
         if done is None:  # after the first start, wait for the next night
             self._done.write(night)
         elif night > done or done > now:  # `done > now`: the clock was wrong, and must not delay the next sweep
@@ -137,14 +138,14 @@ class EmbeddedRetention:
     def __init__(
         self,
         settings: Settings,
-        held: RetentionPorts,
+        ports: RetentionPorts,
         clock: Callable[[], int],
         metrics: Metrics,
         places: Sequence[WaitingPlace] = (),
     ) -> None:
-        """`places` report erased data that is not physically gone. The usage log in `held` is closed at the end."""
-        self._usage = held.usage
-        self._retaining = build_retention_loop(settings, held, clock, metrics, places)
+        """`places` report erased data that is not physically gone. The usage log in `ports` is closed at the end."""
+        self._usage = ports.usage
+        self._retaining = build_retention_loop(settings, ports, clock, metrics, places)
 
     async def run(self) -> None:
         """Work until stopped."""
@@ -160,19 +161,19 @@ class EmbeddedRetention:
 
 def build_retention_loop(
     settings: Settings,
-    held: RetentionPorts,
+    ports: RetentionPorts,
     clock: Callable[[], int],
     metrics: Metrics,
     places: Sequence[WaitingPlace] = (),
 ) -> RetentionLoop:
     """Return the loop for a deployment. The time of the last sweep is stored in the data folder."""
     rate = float(settings.retention_rate)
-    due = StoreDue(held.store, held.partitions)
-    retention = Retention(due, held.propose, settings.rules(), secrets.token_bytes, rate=rate, usage=held.usage)
+    due = StoreDue(ports.store, ports.partitions)
+    retention = Retention(due, ports.propose, settings.rules(), secrets.token_bytes, rate=rate, usage=ports.usage)
     nightly = NightlySchedule(settings.retention_at, settings.retention_zone)
     done = LastRunFile(settings.data / "last-sweep")
     places, nights = [make_hidden_check(due, clock), *places], NightlyReport(settings.data / NIGHTS)
-    people = PeopleUpkeep(held.propose, held.store, held.partitions, held.inbox)
+    people = PeopleUpkeep(ports.propose, ports.store, ports.partitions, ports.inbox)
     return RetentionLoop(
-        retention, nightly, done, clock, metrics, places=places, tidy=held.tidy, people=people, nights=nights
+        retention, nightly, done, clock, metrics, places=places, tidy=ports.tidy, people=people, nights=nights
     )

@@ -64,14 +64,16 @@ def _hash(line: bytes) -> str:
 
 def report_nights(path: Path, *, as_json: bool) -> int:
     """Print what was deleted each night; return 1 if the chain is broken or there is no report."""
-    before, broken = _FIRST, False
+    before = _FIRST
+    broken = False
     lines = path.read_bytes().splitlines() if path.exists() else []
     for line in lines:
         try:
             said = json.loads(line)
             whole = said["before"] == before
         except (ValueError, KeyError, TypeError):
-            said, whole = {}, False
+            said = {}
+            whole = False
         if not whole:
             sys.stderr.write("the report was changed here: a night is missing or was edited\n")
             broken = True
@@ -79,7 +81,8 @@ def report_nights(path: Path, *, as_json: bool) -> int:
         if as_json:
             sys.stdout.write(json.dumps(said) + "\n")
         elif said:
-            deleted, kept = _format_counts(said.get("deleted", ())), _format_counts(said.get("kept", ()))
+            deleted = _format_counts(said.get("deleted", ()))
+            kept = _format_counts(said.get("kept", ()))
             told = deleted or ("nothing" if kept else "nothing was due")
             sys.stdout.write(f"{said.get('night', '?')[:16]}  {told}{kept and f'; not deleted: {kept}'}\n")
     if not lines:

@@ -52,7 +52,8 @@ def make_hidden_check(due: StoreDue, now: Callable[[], int]) -> WaitingPlace:
     """Return a check for data that is hidden but not erased: in its grace period, or being erased in steps."""
 
     async def check() -> NotPurged:
-        count, since = 0, None
+        count = 0
+        since = None
         for partition in range(due.partitions):
             count += await due.count_hidden(partition)
             for first in await due.list_hidden(partition, now(), 0, 1):

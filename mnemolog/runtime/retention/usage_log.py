@@ -29,7 +29,7 @@ from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.read_counter import Recorder
 
-_BATCH = 1_000
+_BATCH_RECORDS = 1_000
 _SELECTIONS_AT_ONCE = 10_000
 _SLACK = 300 * SECOND
 """How much the clocks of gateways may differ, and how late their writes may be."""
@@ -103,9 +103,10 @@ class UsageEraser:
         for partition in range(self._partitions):
             end = await self._log.end(partition)
             while at[partition] < end:
-                reached, gone = at[partition], list[tuple[int, UsageFilter]]()
+                reached = at[partition]
+                gone = list[tuple[int, UsageFilter]]()
                 while reached < end and len(gone) < _SELECTIONS_AT_ONCE:
-                    records = await self._log.facts(partition, reached, _BATCH)
+                    records = await self._log.facts(partition, reached, _BATCH_RECORDS)
                     gone += _find_selections(records)
                     reached = records[-1].offset + 1 if records else end  # only Kafka's markers were left
                 await self._erase_first_time(gone, partition)
@@ -185,9 +186,9 @@ def _merge(selections: Iterable[UsageFilter]) -> list[UsageFilter]:
 
 
 _log = logging.getLogger(__name__)
-_PAUSE = 5.0
+_PAUSE_SECONDS = 5.0
 _WRITTEN_AT_ONCE = 500
-_PATIENCE = 3.0
+_PATIENCE_SECONDS = 3.0
 """Seconds for the last write when the process stops."""
 
 OpenUsage = Callable[[], AbstractAsyncContextManager[Usage]]
@@ -203,7 +204,7 @@ def recorder(settings: Settings, clock: Callable[[], int], entropy: Callable[[in
 class UsageFlusher:
     """Writes the recorder's counts regularly until it is stopped, and then the rest."""
 
-    def __init__(self, counted: Recorder, opened: OpenUsage, pause: float = _PAUSE) -> None:
+    def __init__(self, counted: Recorder, opened: OpenUsage, pause: float = _PAUSE_SECONDS) -> None:
         """`pause` is the number of seconds between two writes."""
         self._recorder = counted
         self._opened = opened
@@ -218,14 +219,15 @@ class UsageFlusher:
                     async with asyncio.timeout(self._pause):
                         await self._stopping.wait()
                 with self._recorder.writing:
-                    await self._flush(usage, _PATIENCE if self._stopping.is_set() else None)
+                    await self._flush(usage, _PATIENCE_SECONDS if self._stopping.is_set() else None)
 
     async def stop(self) -> None:
         """Make `run` return soon."""
         self._stopping.set()
 
     async def _flush(self, usage: Usage, seconds: float | None) -> None:
-        taken, uses = self._recorder.take(), self._recorder.take_uses(every=self._stopping.is_set())
+        taken = self._recorder.take()
+        uses = self._recorder.take_uses(every=self._stopping.is_set())
         try:
             async with asyncio.timeout(seconds):
                 for start in range(0, len(taken), _WRITTEN_AT_ONCE):

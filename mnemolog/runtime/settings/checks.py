@@ -18,7 +18,7 @@ from mnemolog.runtime.settings.settings import PREFIX, BadConfiguration, Setting
 from mnemolog.runtime.settings.tls import TLS, tls
 
 _NO_FILES = {"qdrant_key"}
-_LONGEST_WAIT = 3_600
+_MAX_WAIT_SECONDS = 3_600
 _LAST_PORT = 65_535
 _KEY_BYTES = 32
 LOOPBACK = frozenset({"127.0.0.1", "localhost", "::1"})
@@ -78,8 +78,8 @@ def _check_values(settings: Settings) -> Iterator[str]:
         if not 0 <= (port := getattr(settings, name)) <= _LAST_PORT:
             yield f"{variable(name)} must be 0 to {_LAST_PORT}, not {port}"
     for name in _WAITS:
-        if not 0 < (seconds := getattr(settings, name)) <= _LONGEST_WAIT:
-            yield f"{variable(name)} must be more than 0 and at most {_LONGEST_WAIT} seconds, not {seconds}"
+        if not 0 < (seconds := getattr(settings, name)) <= _MAX_WAIT_SECONDS:
+            yield f"{variable(name)} must be more than 0 and at most {_MAX_WAIT_SECONDS} seconds, not {seconds}"
     for name, least in _LEAST.items():
         if (number := getattr(settings, name)) < least:
             yield f"{variable(name)} must be {least} or more, not {number}"

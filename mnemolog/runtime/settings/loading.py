@@ -53,7 +53,8 @@ def read_arguments(arguments: Mapping[str, Any], usable: Collection[str]) -> Nam
 
 def read_variables(usable: Collection[str]) -> tuple[NamedSettings, list[str]]:
     """Return the `usable` settings in the environment, and a remark on each other variable. Raises BadConfiguration."""
-    used, remarks = [], []
+    used = []
+    remarks = []
     for source, name, raw in _from_environment():
         setting = _strip_file_suffix(name)
         if not raw or setting == "data":  # a program names its folder itself
@@ -77,7 +78,8 @@ def check_settings(named: Mapping[str, Any]) -> Settings:
 
 def _merge(*layers: list[tuple[str, str, Any]]) -> NamedSettings:
     """Convert the values in layers of source, name and raw value. A later layer overrides an earlier one."""
-    defaults, named = Settings(), NamedSettings()
+    defaults = Settings()
+    named = NamedSettings()
     mistakes: list[str] = []
     for layer in layers:
         sources: dict[str, str] = {}

@@ -107,7 +107,7 @@ def test_what_is_erased_further_on_is_not_missing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, audit: Audit, victims: Sequence[int]
 ) -> None:
     """Also where it was the last fact of its slot, which an earlier head has counted."""
-    monkeypatch.setattr(log_reader, "_PAGE", 7)
+    monkeypatch.setattr(log_reader, "_PAGE_FACTS", 7)
 
     async def told() -> None:
         async with erasing(tmp_path / "m.db", *victims) as (log, ids):

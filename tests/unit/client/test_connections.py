@@ -26,7 +26,7 @@ def _kept(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_server_that_hangs_is_not_waited_for_on_each_kept_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http_transport, "_TIMEOUT", 0.5)
+    monkeypatch.setattr(http_transport, "_TIMEOUT_SECONDS", 0.5)
     together, hangs, ends = threading.Barrier(5), threading.Event(), threading.Event()
     asked = []
 

@@ -300,8 +300,8 @@ def test_what_the_person_saw_is_read_however_the_file_was_saved(name, read, monk
     clean, text = read(value, name), render(name, value)
     assert list_texts(clean) == texts
     assert not any(isinstance(item, Problem) for item in clean)
-    monkeypatch.setattr(files, "_BLOCK", 7)
-    monkeypatch.setattr(json_stream, "_LOOKAHEAD", 1)
+    monkeypatch.setattr(files, "_BLOCK_BYTES", 7)
+    monkeypatch.setattr(json_stream, "_LOOKAHEAD_CHARACTERS", 1)
     for encoding, end in (("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-8", "\r")):
         assert read(text.replace("\n", end).encode(encoding), name) == clean
     assert read(gzip.compress(text.encode()), f"{name}.gz") == clean
@@ -366,7 +366,7 @@ def test_an_archive_is_read_up_to_its_limit_without_the_uploads(tmp_path, monkey
 
 @pytest.mark.parametrize("wrapper", ["[%s]", '{"count": 1, "results": [%s], "next": null}'])
 def test_one_long_line_is_streamed(wrapper, tmp_path, monkeypatch):
-    monkeypatch.setattr(files, "_BLOCK", 1 << 16)
+    monkeypatch.setattr(files, "_BLOCK_BYTES", 1 << 16)
     monkeypatch.setattr(json_stream, "_LARGE_PAGE", 1 << 16)
     size = (path := tmp_path / "x.json").write_text(wrapper % ",".join([json.dumps(chat("word " * 4_000))] * 400))
     tracemalloc.start()

@@ -19,7 +19,10 @@ def losing_answers(folder):
         return HttpAnswer(502, b"") if rng.random() < 0.2 else answer
 
     try:
-        with patch.object(memory._transport, "asend", send_and_lose), patch("mnemolog.client.requests._FIRST_PAUSE", 0):
+        with (
+            patch.object(memory._transport, "asend", send_and_lose),
+            patch("mnemolog.client.requests._FIRST_PAUSE_SECONDS", 0),
+        ):
             yield memory
     finally:
         asyncio.run(memory.close())

@@ -78,4 +78,5 @@ def test_whatever_a_file_holds_there_are_objects_or_reasons() -> None:
     for _ in range(3_000):
         text = "".join(chance.choice(pieces) for _ in range(chance.randrange(12)))
         for one in read(text):
-            assert one.why or one.value is None or json.dumps(one.value)
+            assert 1 <= one.line <= text.count("\n") + 1
+            assert not one.why or one.value is None

@@ -74,7 +74,7 @@ def test_proposals_have_their_share_while_users_write_all_the_time(
     core: LogLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A few in each round, or what is due would be put off for ever."""
-    monkeypatch.setattr(inbox, "_BATCH", 20)
+    monkeypatch.setattr(inbox, "_BATCH_COMMANDS", 20)
 
     async def story() -> None:
         waiting = asyncio.ensure_future(

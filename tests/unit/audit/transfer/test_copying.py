@@ -113,7 +113,7 @@ class Failing(MemoryLog):
 
 def test_a_move_that_was_interrupted_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever had been written before is left out, and whatever else is there is refused."""
-    monkeypatch.setattr(copying, "_BATCH", 5)
+    monkeypatch.setattr(copying, "_BATCH_RECORDS", 5)
 
     async def story() -> None:
         told = await Told(7).more(60)

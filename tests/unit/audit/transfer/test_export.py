@@ -117,7 +117,7 @@ class Dying:
 
 def test_an_interrupted_import_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whenever it died; until it is complete no sequencer starts on it, afterwards it is complete."""
-    monkeypatch.setattr("mnemolog.audit.transfer.copying._BATCH", 7)
+    monkeypatch.setattr("mnemolog.audit.transfer.copying._BATCH_RECORDS", 7)
 
     async def told() -> None:
         told = await Told(5, 2).more(80)

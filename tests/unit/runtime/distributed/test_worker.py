@@ -117,7 +117,7 @@ def test_a_sequencer_whose_disk_is_full_goes_on_and_saves_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Its snapshot is disposable, and no command waits for it; with room again it holds all that was decided."""
-    monkeypatch.setattr(snapshot_sqlite, "_SAVE_AGAIN", 0.0)
+    monkeypatch.setattr(snapshot_sqlite, "_SAVE_AGAIN_SECONDS", 0.0)
     files: list[sqlite3.Connection] = []
 
     def full(file: Path) -> sqlite3.Connection:
@@ -170,7 +170,7 @@ def test_guarantee_7_what_an_earlier_sequencer_has_hidden_is_erased(
 
 def test_a_snapshot_that_cannot_be_opened_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The partition's condition says why, and the other roles of the process work on."""
-    monkeypatch.setattr(sequencing, "_RETRY", 0.01)
+    monkeypatch.setattr(sequencing, "_RETRY_SECONDS", 0.01)
     in_the_way = tmp_path / "snapshots"
     in_the_way.touch()
 

@@ -78,7 +78,7 @@ def test_guarantee_7_a_small_file_is_written_anew_soon_after_an_erasure(server: 
 def test_guarantee_7_a_large_file_waits_for_the_night(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """Writes wait meanwhile; what a night has missed, the next one does."""
     until(lambda: not server.copies())
-    monkeypatch.setattr(sqlite, "_UNNOTICED", 0.0)  # any file is a large one
+    monkeypatch.setattr(sqlite, "_UNNOTICED_SECONDS", 0.0)  # any file is a large one
     server.submit(wishes.delete_memory(server.submit(wishes.add_memory("a secret"))))
     kept = server.core._housekeeping._tidied_at
     until(lambda: server.core._housekeeping._tidied_at > kept + 0.2)

@@ -242,7 +242,7 @@ def test_the_position_is_the_furthest_that_facts_and_control_record_say() -> Non
 def test_a_long_replay_saves_as_it_goes(monkeypatch: pytest.MonkeyPatch) -> None:
     """A start that dies half-way does not begin at nothing again."""
     monkeypatch.setattr(replay, "_SAVE_EVERY", 4)
-    monkeypatch.setattr(replay, "_PAGE", 2)
+    monkeypatch.setattr(replay, "_PAGE_FACTS", 2)
 
     async def told() -> None:
         here = partition()

@@ -68,7 +68,7 @@ def test_only_what_the_snapshot_does_not_know_is_read() -> None:
 
 def test_a_long_replay_goes_page_by_page_and_is_saved_on_the_way(monkeypatch: pytest.MonkeyPatch) -> None:
     """Pages change nothing about what is known, and what has been folded need not be folded again after a crash."""
-    monkeypatch.setattr("mnemolog.workers.sequencer.replay._PAGE", 2)
+    monkeypatch.setattr("mnemolog.workers.sequencer.replay._PAGE_FACTS", 2)
     monkeypatch.setattr("mnemolog.workers.sequencer.replay._SAVE_EVERY", 0)
     pipeline = a_past()
     pipeline.say(add_memory("a page of its own"))
