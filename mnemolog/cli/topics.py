@@ -40,6 +40,7 @@ from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.inbox.offsets import wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka_records import decode_dead_letter
 from mnemolog.workers.log.kafka_tail import tail_topic
 from mnemolog.workers.log.kafka_topics import ExistingTopic, describe_topics, inspect
 from mnemolog.workers.usage.kafka import KafkaUsage
@@ -169,10 +170,15 @@ async def _print_dead_letters(where: Cluster, options: argparse.Namespace) -> in
     await inspect(where, frozenset({DEAD_LETTERS}))
     async with aclosing(tail_topic(where, DEAD_LETTERS, options.last)) as pages:
         for record in await anext(pages):
+            dead_letter = decode_dead_letter(record)
+            if dead_letter is None:
+                place = f"{DEAD_LETTERS}@{record.partition}@{record.offset}"
+                sys.stderr.write(f"passed over {place}, which is no dead letter\n")
+                continue
             letter = {
                 "time": to_text(record.timestamp * 1_000),
-                "record": record.key.decode(),
-                **json.loads(record.value),
+                "record": dead_letter.key,
+                "reason": dead_letter.reason,
             }
             sys.stdout.write((json.dumps(letter) if options.json else "  ".join(letter.values())) + "\n")
     return 0

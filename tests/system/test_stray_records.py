@@ -4,16 +4,19 @@ import asyncio
 import json
 import random
 from contextlib import closing
+from itertools import product
 
 import pytest
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 from mnemolog.consumers import Change, decode_record
 from mnemolog.domain.codec import encode_command
+from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.ids import slot_of
-from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX
+from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, INBOX, OUTCOMES, USAGE
 from mnemolog.projections.views import VERSION
 from mnemolog.workers.log.kafka_records import headers_of
+from mnemolog.workers.usage.kafka import KafkaUsage
 from tests import wishes
 from tests.publishing import inbox_event
 from tests.system.sequencers import envelope
@@ -93,6 +96,12 @@ async def measure_lags(cluster, group, topic):
     return [ends[at] - one.offset for at, one in committed.items() if at.topic == cluster.topic(topic)]
 
 
+async def read_usage(cluster):
+    usage = KafkaUsage(cluster)
+    records, uses = await usage.records(UsageFilter(tenant="acme")), await usage.uses()
+    return list(records), [use for use in uses if use.tenant == "acme"]
+
+
 def test_guarantee_10_fuzzed_records_end_no_process_and_groups_show_no_lag(kafka, redis, tmp_path):
     cluster, draw, samples = kafka.topics(2), random.Random(51), make_samples()
     with Stack(cluster, redis.url, tmp_path) as stack:
@@ -111,6 +120,9 @@ def test_guarantee_10_fuzzed_records_end_no_process_and_groups_show_no_lag(kafka
                 assert all(future.get(60) for future in sent)
         with closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:  # A broker mends compressed names.
             named = producer.send(cluster.topic(INBOX), inbox_event("2"), b"k", [(RawName("größe"), b"1")]).get(60)
+            for topic, value in product((USAGE, OUTCOMES, DEAD_LETTERS), [*NASTY, inbox_event("3")]):
+                for key in (b"\xff", b"ann", b"use/ann"):
+                    producer.send(cluster.topic(topic), value, key, partition=0).get(60)
         for group, topic in (("router", INBOX), ("sequencer", COMMANDS), (f"projector.v{VERSION}", FACTS)):
             until(lambda: asyncio.run(measure_lags(cluster, group, topic)) == [0, 0], pause=1)  # noqa: B023
         assert [remember(gateway, user) for user in USERS] == [201, 201]
@@ -118,6 +130,8 @@ def test_guarantee_10_fuzzed_records_end_no_process_and_groups_show_no_lag(kafka
         assert worker.read_health()["status"] == "ready"
         figures = worker.http.get("/metrics", headers={"authorization": "Bearer figures"}).text
         assert "mnemolog_stray_records_total 400.0" in figures
+        assert asyncio.run(read_usage(cluster)) == ([], [])
+        assert "accepted" in stack.run("outcomes", "tail", "--last", "2000")
         letters = stack.run("topics", "dead-letters", "--last", "2000")
         assert f"{INBOX}@{named.partition}@{named.offset}  malformed: the name of a header is not UTF-8" in letters
         report = json.loads(stack.run("audit", "verify", "--jobs", "1", "--json"))

@@ -96,6 +96,16 @@ def encode_dead_letter(letter: DeadLetter) -> ProducedRecord:
     return ProducedRecord(letter.key.encode(), canonical_json.dumps({"reason": letter.reason}), [])
 
 
+def decode_dead_letter(record: FetchedRecord) -> DeadLetter | None:
+    """Return a dead letter, or None for a record that another program has sent to their topic."""
+    try:
+        key, value = (record.key or b"").decode(), canonical_json.loads(record.value or b"")
+    except ValueError:
+        return None
+    reason = value.get("reason") if isinstance(value, dict) else None
+    return DeadLetter(key, reason) if key and isinstance(reason, str) else None
+
+
 def group_by_topic(transaction: Transaction) -> dict[str, list[ProducedRecord]]:
     """Return the records of a transaction by topic; those of the fact topic in the order that the port promises.
 

@@ -13,6 +13,7 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 
 from aiokafka import AIOKafkaProducer, ConsumerRecord, TopicPartition
@@ -196,7 +197,11 @@ def _make_key(use: LastUse) -> bytes:
 
 
 def _take_use(key: bytes | None, value: bytes | None, found: dict[bytes, LastUse]) -> None:
-    if key is None or not key.startswith(_USE):
+    if key is None or value is None or not key.startswith(_USE):
         return
-    if value is not None:
-        found[key] = LastUse(**canonical_json.reread(value))
+    with suppress(ValueError):
+        match canonical_json.reread(value):
+            case {"tenant": str(tenant), "actor": str(actor), "at": int(at)}:
+                found[key] = LastUse(tenant, actor, at)
+                return
+    _log.warning("skipped a credential's last use that cannot be read")

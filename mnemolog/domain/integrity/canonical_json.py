@@ -106,7 +106,11 @@ def _reread(raw: bytes | str, kept: Literal["none", "keys"]) -> Any:
     try:
         return from_json(raw, cache_strings=kept)
     except ValueError:
-        return _REREADER.decode(raw if isinstance(raw, str) else raw.decode())
+        try:
+            return _REREADER.decode(raw if isinstance(raw, str) else raw.decode())
+        except RecursionError:  # `dumps` has not written this, but other programs can write to Kafka's topics.
+            message = f"the JSON is nested more than {NESTING_LIMIT} levels deep"
+            raise ValueError(message) from None
 
 
 def _measure_depth(value: Any) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
@@ -24,6 +25,8 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_records import outcome_of
 from mnemolog.workers.log.kafka_tail import tail_topic
+
+_log = logging.getLogger(__name__)
 
 
 class KafkaDeployment:
@@ -146,4 +149,10 @@ class KafkaDeployment:
 
 
 def _decode_outcomes(records: Sequence[Any]) -> Sequence[PartitionOutcome]:
-    return [PartitionOutcome(record.partition, decode_outcome(outcome_of(record)[1])) for record in records]
+    outcomes = []
+    for record in records:
+        try:
+            outcomes.append(PartitionOutcome(record.partition, decode_outcome(outcome_of(record)[1])))
+        except (ValueError, KeyError, TypeError):
+            _log.warning("passed over %s@%d@%d, which is no outcome", OUTCOMES, record.partition, record.offset)
+    return outcomes
