@@ -94,8 +94,12 @@ def _decode_json(value: bytes, content_type: str) -> Any:
 def _assemble_event(record: CommandRecord) -> dict[str, Any]:
     """Return the event of a record as it is in structured mode. Raises Malformed."""
     headers = {name.lower(): text for name, text in record.headers.items()}
-    document = _decode_json(record.value or b"", headers.get("content-type", ""))
+    # Some SDKs write the type of binary mode like the other attributes, although the binding says otherwise.
+    content_type = headers.get("content-type") or headers.get("ce_datacontenttype", "")
+    document = _decode_json(record.value or b"", content_type)
     if isinstance(document, dict) and "specversion" in document:
+        # CloudEvents' JSON format lets null stand for an attribute that is not set.
+        document = {name: value for name, value in document.items() if value is not None}
         if "data" not in document and isinstance(encoded := document.get("data_base64"), str):
             with suppress(ValueError):  # Then `data` is reported as missing.
                 document["data"] = _decode_json(base64.b64decode(encoded), str(document.get("datacontenttype")))

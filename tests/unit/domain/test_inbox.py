@@ -81,6 +81,11 @@ def make_forms():
             data.encode("latin-1"),
             binary | {"Content-Type": 'application/json;charset="ISO-8859-1"'},
         ),
+        "binary with its type as an attribute": (
+            data.encode("latin-1"),
+            binary | {"ce_datacontenttype": "application/json; charset=iso-8859-1"},
+        ),
+        "null for what is not set": (inbox_event("1", text="Größe", datacontenttype=None, subject=None), {}),
         "binary from a registry": (b"\0\0\0\0{" + data.encode(), binary),
         "UTF-16": (whole.encode("utf-16-be"), {"content-type": "application/cloudevents+json; charset=utf-16be"}),
         "a byte-order mark": (whole.encode("utf-8-sig"), {}),
