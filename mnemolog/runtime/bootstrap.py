@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import NoReturn
 
@@ -38,6 +39,7 @@ class Backend:
     embedder: Embedder
     ready: Readiness
     recorder: Recorder | None
+    is_upgrading: Callable[[], Awaitable[bool]] | None = None
 
 
 def build_services(backend: Backend) -> Services:
@@ -52,7 +54,15 @@ def build_services(backend: Backend) -> Services:
     if backend.settings.extract_url:
         from mnemolog.runtime.extraction.loop import build_learner
 
-        learner = build_learner(backend.settings, backend.propose, store, partitions, backend.search, backend.embedder)
+        learner = build_learner(
+            settings,
+            backend.propose,
+            store,
+            partitions,
+            backend.search,
+            backend.embedder,
+            is_upgrading=backend.is_upgrading,
+        )
     due = StoreDue(store, partitions)
     ports = Ports(
         bus=bus,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
@@ -84,7 +84,10 @@ class _PieceChanged(MnemologError):
 
 @dataclass(kw_only=True)
 class Learner:
-    """Belongs to one event loop. Unless it `replaces`, outdated memories stay beside new ones."""
+    """Belongs to one event loop. Unless it `replaces`, outdated memories stay beside new ones.
+
+    `is_upgrading` tells whether an earlier release may still read the log.
+    """
 
     reader: Reader
     budget: TokenBudget
@@ -95,6 +98,7 @@ class Learner:
     embedder: Embedder | None = None
     mode: Mode = "both"
     replaces: bool
+    is_upgrading: Callable[[], Awaitable[bool]] | None = None
     _turns: WeakValueDictionary[Scope, asyncio.Lock] = field(default_factory=WeakValueDictionary, init=False)
     _unfinished: dict[str, Progress] = field(default_factory=dict, init=False)
 
@@ -103,6 +107,15 @@ class Learner:
     def measure_room(self, task: Task) -> int:
         """Return how many bytes of a conversation the model reads at once."""
         return max(self.reader.piece - len(task.instructions.encode()), self.reader.piece // 2)
+
+    async def require_finished_upgrade(self) -> None:
+        """Raise ServiceError while an earlier release's projectors may run: they stop at the facts of learning."""
+        if self.is_upgrading is not None and await self.is_upgrading():
+            detail = (
+                "learning waits for the end of an upgrade, and nothing is lost; once the earlier release has stopped,"
+                " an operator runs `mnemolog projections drop-old`"
+            )
+            raise ServiceError(Failure.AWAY, detail, retry_after=_REST_SECONDS)
 
     async def read(self, tenant: str, lines: Sequence[Line], task: Task, progress: Progress, meter: Meter) -> Reading:
         """Have the model read some lines, unless that is paid for already.
@@ -152,6 +165,7 @@ class Learner:
         """Learn the next messages that are `wanted`. Raises ServiceError, Unavailable."""
         scope = Scope(ctx.tenant, talk.agent, talk.invoker)
         task = Task(instructions)
+        await self.require_finished_upgrade()
         # In turns, so that nobody pays for a piece twice, and each piece knows the memories of the one before.
         async with self._turns.setdefault(scope, asyncio.Lock()), self.budget.open_meter(ctx.tenant) as meter:
             for attempt in range(1, ATTEMPTS + 1):

@@ -131,6 +131,7 @@ class SessionLearning:
 
     async def _learn(self, due: DueExtraction, session: _Session, tries: _Tries) -> bool:
         """Ask, write, and mark the session as done; tell whether it is."""
+        await self._learner.require_finished_upgrade()
         before = await self._read_versions(session)
         events = await self._read_events(session)
         sentences = await self._drop_known(session, await self._read(session, events, tries))

@@ -23,7 +23,7 @@ from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import Backend, build_services
 from mnemolog.runtime.console.receipts import ErasureReceipts
 from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.distributed.clients import cluster, store
+from mnemolog.runtime.distributed.clients import UpgradeWatch, cluster, store
 from mnemolog.runtime.distributed.connection import Connections
 from mnemolog.runtime.distributed.deployment import KafkaDeployment
 from mnemolog.runtime.distributed.inbox import follow_backlogs
@@ -106,6 +106,7 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
                 embedder=models,
                 ready=ready,
                 recorder=counted,
+                is_upgrading=UpgradeWatch(settings).is_upgrading,
             )
             app = build_app(
                 backend,

@@ -28,7 +28,14 @@ _PAUSE_SECONDS = 5.0
 
 
 def build_learner(
-    settings: Settings, propose: Propose, store: Store, partitions: int, search: Search, embedder: Embedder | None
+    settings: Settings,
+    propose: Propose,
+    store: Store,
+    partitions: int,
+    search: Search,
+    embedder: Embedder | None,
+    *,
+    is_upgrading: Callable[[], Awaitable[bool]] | None = None,
 ) -> Learner:
     """Return a learner for the event loop that `search` belongs to. Without an `embedder`, it goes by words."""
     provenance = Provenance(store, partitions)
@@ -43,6 +50,7 @@ def build_learner(
         embedder=embedder,
         mode="words" if embedder is None else "both",
         replaces=settings.learn_replaces,
+        is_upgrading=is_upgrading,
     )
 
 

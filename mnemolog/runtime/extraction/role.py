@@ -9,7 +9,7 @@ from typing import Any, cast
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import NoIndex
-from mnemolog.runtime.distributed.clients import cluster
+from mnemolog.runtime.distributed.clients import UpgradeWatch, cluster
 from mnemolog.runtime.distributed.connection import Connections
 from mnemolog.runtime.extraction.loop import ExtractionLoop, build_learner
 from mnemolog.runtime.process.threads import run_until_stopped
@@ -64,7 +64,15 @@ class ExtractionRole:
             cache_bytes=settings.search_cache_mib << 20,
         )
         propose = propose_each(self._connections.commands.submit)
-        learner = build_learner(settings, propose, store, partitions, search, vectors if by_meaning else None)
+        learner = build_learner(
+            settings,
+            propose,
+            store,
+            partitions,
+            search,
+            vectors if by_meaning else None,
+            is_upgrading=UpgradeWatch(settings).is_upgrading,
+        )
         return ExtractionLoop(settings, store, learner, partitions, lambda: sorted(self._assignment.partitions))
 
 

@@ -53,13 +53,19 @@ class Story:
         self._said = 0
         self.worker = self.new_worker()
 
-    def new_worker(self, propose: Any = None, tokens: int = 0) -> SessionLearning:
+    def new_worker(self, propose: Any = None, tokens: int = 0, is_upgrading: Any = None) -> SessionLearning:
         """Return a worker that has just started."""
         settings = Settings(extract_url=self.model.url, extract_model="small", extract_key="secret", extract_wait=2)
         store, nothing = self.core.store, NoIndex()
         search = ScopedSearch(store, nothing, nothing, nothing, wait=1)
         learner = build_learner(
-            replace(settings, learn_tokens=tokens), propose or self.core.commands.propose, store, 1, search, None
+            replace(settings, learn_tokens=tokens),
+            propose or self.core.commands.propose,
+            store,
+            1,
+            search,
+            None,
+            is_upgrading=is_upgrading,
         )
         return SessionLearning(learner, StoreDue(store))
 
