@@ -25,7 +25,7 @@ Clients = Callable[..., AgentMemoryClient]
 Connect = Callable[..., RESTClientObject]
 """Makes the DataRobot SDK speak for a user: `(tenant, user="ann", **options)`."""
 
-NATIVE = ("/memories", "/conversations", "/people", "/mcp", "/messages", "/context", "/undo", "/forget")
+NATIVE = ("/memories", "/conversations", "/people", "/mcp", "/messages", "/context", "/undo", "/forget", "/index")
 """How the paths of the native face begin, whose errors are problems (RFC 9457)."""
 RETRIED = {413, 429, 502, 503, 504}
 """Statuses that the DataRobot SDK repeats ten times, POST included."""
