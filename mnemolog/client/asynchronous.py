@@ -65,7 +65,8 @@ class AsyncMemory:
         named = merge_settings(
             settings, model=model, extract_url=extract_url, extract_model=extract_model, extract_key=extract_key
         )
-        self._transport = open_transport(where, token, verify, FolderOptions(tenant, exclusive, patience, named))
+        options = FolderOptions(tenant, exclusive=exclusive, patience=patience, settings=named)
+        self._transport = open_transport(where, token, verify, options)
         self._patience = patience
         self._answered = False
 

@@ -57,6 +57,7 @@ class FolderOptions:
     """The arguments of `Memory` that say how to open a folder."""
 
     tenant: str | None = None
+    model: str | None = None
     exclusive: bool = False
     patience: float = 60.0
     settings: Mapping[str, Any] = field(default_factory=dict)
@@ -96,7 +97,7 @@ def open_transport(
     if place.lower().startswith(("http://", "https://")):
         from mnemolog.client.http_transport import HttpTransport
 
-        if options.tenant is not None or options.settings or options.exclusive:
+        if options.tenant is not None or options.model or options.settings or options.exclusive:
             given = ", ".join(["tenant", "model", "exclusive", *(name for name in options.settings if name != "model")])
             message = f"{given} are for a folder: a server has its own models and settings, a token its tenant"
             raise Invalid(message)
@@ -154,7 +155,7 @@ class FolderTransport:
             from mnemolog.runtime.settings.environment import read_program_settings
             from mnemolog.runtime.sharing.lease import Caller, open_for_program
 
-            caller = Caller(read_program_settings(options.settings), tenant)
+            caller = Caller(read_program_settings(merge_settings(options.settings, model=options.model)), tenant)
             self._lease = open_for_program(folder, caller, options.patience, exclusive=options.exclusive)
         except BadConfiguration as error:
             raise Invalid(str(error)) from None
