@@ -181,8 +181,10 @@ def _load_settings(options: argparse.Namespace) -> Settings:
 def _warn_of_unknown_tenant(settings: Settings, options: argparse.Namespace) -> None:
     """Name the cause if a command is going to find nothing. It still runs: scripts rely on its exit code."""
     tenant = getattr(options, "tenant", None)
-    creates = options.command_name in _CREATING_TENANTS or getattr(options, "verb", None) in {"create", "set"}
-    says_so = getattr(options, "kind", None) == "tenant"  # `erase tenant`
+    writes = not getattr(options, "dry_run", False)
+    verb = getattr(options, "verb", None)
+    creates = options.command_name in _CREATING_TENANTS or (writes and verb in {"create", "set"})
+    says_so = writes and getattr(options, "kind", None) == "tenant"  # `erase tenant`
     server = hasattr(options, "to") and (options.to or (not options.data and read_server_variables().url))
     if tenant and not (creates or says_so or server) and (warning := describe_unknown_tenant(settings, tenant)):
         sys.stderr.write(f"mnemolog: {warning}\n")

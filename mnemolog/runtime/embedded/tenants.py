@@ -14,14 +14,22 @@ _NEXT_STREAM = "SELECT min(stream) FROM facts WHERE stream > ?"
 
 
 def list_tenants(folder: Folder) -> list[str]:
-    """Return the tenants that have facts, without their subscribers. Raises Unavailable, Corrupt."""
+    """Return the tenants that have facts, without their subscribers. Raises Unavailable, Corrupt.
+
+    The note of an erasure makes no tenant, or a mistyped name in an erasure would add one for good.
+    """
     tenants: list[str] = []
     if folder.database.exists():
         with folder.translate_errors(), closing(folder.connection()) as database:
             after = ""
             while stream := database.execute(_NEXT_STREAM, [after]).fetchone()[0]:
-                tenants.append(stream.partition("/")[0])
-                after = f"{tenants[-1]}0"  # "0" follows "/", so this skips the tenant's other streams
+                # "0" follows "/", so a prefix with it skips all streams under that prefix.
+                tenant = stream.partition("/")[0]
+                if stream.startswith(f"{tenant}/person/"):
+                    after = f"{tenant}/person0"
+                else:
+                    tenants.append(tenant)
+                    after = f"{tenant}0"
     return tenants
 
 

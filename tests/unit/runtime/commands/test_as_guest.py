@@ -146,6 +146,15 @@ def test_a_command_alone_deletes_nothing_by_its_age(run, data, monkeypatch):
     assert b"vegan" in read_folder(data)
 
 
+def test_erasing_a_mistyped_tenant_does_not_add_it_to_the_folder(run, data):
+    with Memory(data) as memory:
+        memory.add("Tea.", user="ann")
+    assert run("erase", "tenant", "locl").code == 1
+    assert "ann" in run("people", "list").out
+    for preview in (("erase", "tenant", "locl"), ("retention", "set", "--memory-days", "1", "--tenant", "locl")):
+        assert f"there is no tenant 'locl' in {data}; it has local" in run(*preview, "--dry-run").err
+
+
 def test_an_unknown_tenant_is_named_as_the_cause(run, data):
     with Memory(data) as memory:
         memory.add("Tea.", user="ann")
