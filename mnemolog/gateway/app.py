@@ -41,9 +41,9 @@ from mnemolog.gateway.native.erasures import FORGETTING
 from mnemolog.gateway.native.people import PEOPLE
 from mnemolog.gateway.native.routes import NATIVE
 from mnemolog.gateway.native.signing_keys import GRANTING
-from mnemolog.gateway.near_misses import refuse_near_misses
+from mnemolog.gateway.near_misses import refuse_near_misses, refuse_trial
 from mnemolog.gateway.operations import Handler, Operation
-from mnemolog.gateway.responses import answer, error_response, render_error
+from mnemolog.gateway.responses import answer, error_response, render_error, speaks_native
 from mnemolog.gateway.sap.routes import SAP
 from mnemolog.gateway.writes import COMMAND, IDEMPOTENCY, honour_positions, write_headers
 from mnemolog.service.context import Context, Principal
@@ -242,6 +242,8 @@ class _Endpoint:
                     refuse_near_misses(operation, parsing.query(request))
             context = Context(principal, request.headers.get(IDEMPOTENCY), request.headers.get("traceparent", ""), 0)
             call = Call(gateway, request, context, headers)
+            if operation.method == "DELETE" and not speaks_native(path):  # native routes read their own bodies
+                refuse_trial(await parsing.parse_stray_body(call), (), "body")
             if operation.effect == "read":
                 await honour_positions(call)
             try:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import islice
+from typing import Literal
 
 from mnemolog.gateway.operations import Operation
 from mnemolog.gateway.responses import speaks_datarobot, speaks_native
@@ -32,6 +33,7 @@ _SELECTORS = (
 """What other lists are narrowed or ordered by."""
 _AUDIT_SELECTORS = ("stream", "actor", "command")
 _MODES = ("as_of", "dry_run")
+_TRIALS = {"dryrun", "preview"}
 _FIRST_PAGE = {("offset", "0"), ("skip", "0"), ("page", "1")}
 _MAX_UNKNOWN = 32
 
@@ -46,6 +48,8 @@ def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]])
     if len(unknown) > _MAX_UNKNOWN:
         detail = f"the query has more than {_MAX_UNKNOWN} parameters that mean nothing here"
         raise invalid(detail, "query")
+    if operation.effect == "write":
+        refuse_trial({name: query[name][-1] for name in unknown}, known, "query")
     for name in unknown:
         if (name, query[name][-1]) not in _FIRST_PAGE and _would_count(operation, name, known, query):
             raise invalid(describe_unknown("parameter", name, known), "query", name, kind="extra_forbidden")
@@ -55,11 +59,22 @@ def refuse_near_fields(path: str, body: Mapping[str, object], known: Sequence[st
     """Do the same for a body on the routes that ignore unknown fields."""
     if speaks_native(path):
         return
+    if not path.endswith("/preview"):
+        refuse_trial(body, known, "body")
     unknown = (name for name, value in body.items() if name not in known and value is not None)
     for name in islice(unknown, _MAX_UNKNOWN):
         meant = _guess_on_route(path, name, known)
         if meant is not None and meant not in body:
             raise invalid(describe_unknown("field", name, known), "body", name, kind="extra_forbidden")
+
+
+def refuse_trial(arguments: Mapping[str, object], known: Sequence[str], place: Literal["query", "body"]) -> None:
+    """Raise ServiceError if the caller only wants to try a change, which the route would carry out."""
+    for name, value in arguments.items():
+        if name not in known and normalize_name(name) in _TRIALS and value not in (None, False, "false", "0"):
+            unknown = describe_unknown("parameter" if place == "query" else "field", name, known)
+            detail = f"{unknown}; nothing was done"
+            raise invalid(detail, place, name, kind="extra_forbidden")
 
 
 def _guess_on_route(path: str, name: str, known: Sequence[str]) -> str | None:

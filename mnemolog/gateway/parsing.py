@@ -156,6 +156,18 @@ async def parse_body(call: Call, limit: int | None = None) -> dict[str, Any]:
     return document
 
 
+async def parse_stray_body(call: Call) -> dict[str, Any]:
+    """Return the JSON object that was sent to a route without a body, `{}` if there is none.
+
+    The `Content-Type` is no guide, because `curl -d` calls its JSON a form.
+    """
+    headers = call.request.headers
+    if headers.get("content-length", "0") == "0" and "transfer-encoding" not in headers:
+        return {}
+    raw = await body(call.request, call.gateway.settings.max_body)
+    return parse_json_object(raw) if raw.lstrip().startswith(b"{") else {}
+
+
 def query(request: Request) -> dict[str, list[str]]:
     """Return the parameters of the query string, each with all its values in order."""
     try:
@@ -174,6 +186,14 @@ def query(request: Request) -> dict[str, list[str]]:
 def get_last_value(parameters: dict[str, list[str]], name: str) -> str | None:
     """Return the value of a parameter, the last one if it was repeated."""
     return parameters[name][-1] if name in parameters else None
+
+
+def get_only_value(parameters: dict[str, list[str]], name: str) -> str | None:
+    """Return the value of a parameter. Raises ServiceError if it was repeated with another value."""
+    if len(set(parameters.get(name, ()))) > 1:
+        detail = "is given several times, with different values; give one"
+        raise invalid(detail, "query", name)
+    return get_last_value(parameters, name)
 
 
 def parse_int(parameters: dict[str, list[str]], name: str, *, least: int, most: int | None = None) -> int | None:

@@ -58,12 +58,12 @@ async def answer_message(call: Call) -> Response:
     """Answer a message of the protocol."""
     _check_origin(call)
     query = parsing.query(call.request)
-    user = parsing.get_last_value(query, "user")
+    user = parsing.get_only_value(query, "user")
     if user is None and call.principal.user is None:
         user = call.principal.opens_as or None  # without authentication
-    owner = parse_request(_Owner, {"user": user, "agent": parsing.get_last_value(query, "agent") or DEFAULT_AGENT})
+    owner = parse_request(_Owner, {"user": user, "agent": parsing.get_only_value(query, "agent") or DEFAULT_AGENT})
     user = call.principal.require_user(owner.user)
-    retire = parsing.get_last_value(query, "retire")
+    retire = parsing.get_only_value(query, "retire")
     if retire not in {None, "true", "false"}:
         raise Problem(Reason.INVALID, "retire: must be true or false")
     try:

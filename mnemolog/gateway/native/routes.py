@@ -12,6 +12,7 @@ from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.model_schemas import Schema, describe_request
 from mnemolog.gateway.native.streams import RESUME, STREAMS
+from mnemolog.gateway.near_misses import refuse_near_misses
 from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.responses import JSON, answer_no_content
 from mnemolog.service.errors import invalid
@@ -43,11 +44,16 @@ def make_operation(name: str, route: Route) -> Operation:
         arguments = {field: _parse_value(query, field, fields[field]) for field in query if field in fields}
         if route.has_body or (fields and "json" in call.request.headers.get("content-type", "")):
             body = await parsing.parse_body(call)
-            for field in arguments.keys() & body.keys():
-                if body[field] is not None and str(body[field]) != str(arguments[field]):
-                    detail = "is in the query and in the body, with different values; give one"
-                    raise invalid(detail, "query", field)
-            arguments = body | arguments
+        else:
+            stray = await parsing.parse_stray_body(call)
+            body = {field: value for field, value in stray.items() if field in fields or field in in_path}
+            unknown = {field: [str(value)] for field, value in stray.items() if value and field not in body}
+            refuse_near_misses(operation, unknown)
+        for field in arguments.keys() & body.keys():
+            if body[field] is not None and str(body[field]) != str(arguments[field]):
+                detail = "is in the query and in the body, with different values; give one"
+                raise invalid(detail, "query", field)
+        arguments = body | arguments
         for field in in_path:
             if arguments.setdefault(field, call.request.path_params[field]) != call.request.path_params[field]:
                 detail = "is given by the path; leave it out"
@@ -60,7 +66,7 @@ def make_operation(name: str, route: Route) -> Operation:
         status = route.replaced if route.replaced and call.context.replaced else route.status
         return Response(dump_result(result), status, media_type=JSON)
 
-    return Operation(
+    operation = Operation(
         method=route.method,
         path=route.path,
         operation_id=route.operation_id,
@@ -78,6 +84,7 @@ def make_operation(name: str, route: Route) -> Operation:
         parameters=tuple(parameters),
         errors=(400, *route.errors),
     )
+    return operation
 
 
 def _simplify_schema(schema: Schema) -> Schema:
@@ -94,11 +101,8 @@ def _make_parameter(name: str, schema: Schema) -> Parameter:
 
 def _parse_value(query: dict[str, list[str]], name: str, schema: Schema) -> Any:
     """Return the value of a query parameter as JSON would have it. Raises ServiceError."""
-    text = query[name][0]
+    text = parsing.get_only_value(query, name) or ""
     kind = schema.get("type")
-    if len(set(query[name])) > 1:
-        detail = "is given several times, with different values; give one"
-        raise invalid(detail, "query", name)
     if kind == "integer" and "minimum" in schema:
         return parsing.parse_int(query, name, least=schema["minimum"], most=schema.get("maximum"))
     if kind not in _JSON_TYPES:

@@ -26,6 +26,9 @@ def send(parts, run):
         ("DELETE", "/conversations/c?user=ann&dry_run=true", None, "no such parameter"),
         ("DELETE", "/people/ann?agent=a", None, "no such parameter"),
         ("POST", "/mcp?user_id=ann", {}, "`user`"),
+        ("POST", "/mcp?user=ann&user=bob", {}, "several times"),
+        ("DELETE", "/people/ann", {"user": "bob"}, "given by the path"),
+        ("DELETE", "/people/ann", {"agent": "a"}, "no such parameter"),
         ("GET", "/v1/memories?top=1", None, "`$top`"),
         ("GET", "/v1/memories?invokerID=ann", None, "$filter"),
         ("POST", "/memories/search?user=bob", {"user": "ann", "query": "tea"}, "different values"),
@@ -55,6 +58,35 @@ def test_an_argument_counts_wherever_it_is_sent(send):
     send("POST", "/memories", {"user": "di", "text": "b"})
     assert send("GET", "/memories", {"user": "di", "agent": "planner"}).json()["items"] == [entry]
     assert send("DELETE", f"/memories/{entry['id']}?expected=2").status_code == 409
+
+
+@pytest.mark.parametrize("trial", ["dry_run", "dryRun", "preview"])
+def test_an_erasure_that_was_only_to_be_tried_erases_nothing(send, trial):
+    entry = send("POST", "/memories", {"user": trial, "text": "a"}).json()
+    space = f"/api/v2/memory/{send('POST', '/api/v2/memory/new/', {}).json()['memorySpaceId']}/"
+    for method, url, body in [
+        ("DELETE", f"/people/{trial}", {}),
+        ("DELETE", f"/memories/{entry['id']}", {}),
+        ("DELETE", f"/v1/memories({entry['id']})", {}),
+        ("DELETE", space, {}),
+        ("POST", "/v1/admin/erasures", {"kind": "memory", "id": entry["id"]}),
+    ]:
+        for response in send(method, url, body | {trial: True}), send(method, f"{url}?{trial}=true", body):
+            assert response.status_code in {400, 422}, url
+            assert trial in response.text
+    assert send("GET", f"/memories/{entry['id']}").json() == entry
+    assert send("GET", space).status_code == 200
+    assert send("DELETE", f"/people/{trial}", {trial: False, "reason": "asked for"}).status_code == 202
+
+
+def test_a_body_counts_also_if_curl_calls_it_a_form(parts, run, send):
+    for agent in ("assistant", "planner"):
+        message = {"role": "user", "text": "a"}
+        send("POST", "/conversations/c/messages", {"user": "flo", "agent": agent, "messages": [message]})
+    client = httpx.AsyncClient(transport=httpx.ASGITransport(parts.app), base_url="http://localhost")
+    form = {"Content-Type": "application/x-www-form-urlencoded"}
+    run(client.request("DELETE", "/conversations/c?user=flo", content='{"agent": "planner"}', headers=form))
+    assert [talk["agent"] for talk in send("GET", "/conversations?user=flo").json()["items"]] == ["assistant"]
 
 
 @pytest.mark.parametrize(
