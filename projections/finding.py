@@ -31,7 +31,7 @@ from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 from mnemolog.projections.words.owners import WordSearch
 
-_MOMENT = 1.0
+_INDEXING_WAIT_SECONDS = 1.0
 """Seconds to wait for memories that are being indexed, unless the query is strict."""
 
 
@@ -92,10 +92,12 @@ class HybridSearch:
         except TimeoutError:
             message = "the embedding model has not answered in time; try again shortly"
             raise Unavailable(message) from None
-        unchanged, offset = None, newest[0][0] + 1
+        unchanged = None
+        offset = newest[0][0] + 1
         with suppress(Unavailable):
             if past.time is not None and (
-                encoding is None or await self._fresh.holds(partition, scope, offset, encoding.vector, _MOMENT)
+                encoding is None
+                or await self._fresh.holds(partition, scope, offset, encoding.vector, _INDEXING_WAIT_SECONDS)
             ):
                 unchanged = await self._words.find_unchanged(partition, scope, question.text, question.where, past.time)
         search = PastSearch(question, past, partial(self._vectors.search, scope))
@@ -120,7 +122,7 @@ class HybridSearch:
         deadline = clock() + self._wait
         try:
             encoding = await query.get()
-            wait = deadline - clock() if question.strict else min(self._wait, _MOMENT)
+            wait = deadline - clock() if question.strict else min(self._wait, _INDEXING_WAIT_SECONDS)
             if await self._fresh.holds(partition, scope, offset, encoding.vector, wait):
                 return encoding, 0
             if not question.strict:

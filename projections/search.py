@@ -74,13 +74,15 @@ class ScopedSearch:
 
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
         """Return the best messages for a query."""
-        partition, query = self._find_partition(scope), self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
+        partition = self._find_partition(scope)
+        query = self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
         topic = await self._messages.read_topic(partition, scope, question)
         return await self._messages.find(partition, scope, question, topic, query)
 
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
         """Return the best memories and the best messages, of the kinds that the question includes."""
-        partition, query = self._find_partition(scope), self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
+        partition = self._find_partition(scope)
+        query = self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
         if "messages" not in question.include:
             of_memories = _ask_for_memories(question, read_topic(question, MessageTable()))
             return await self._memories.find(partition, scope, of_memories, query), MessageAnswer([])

@@ -7,7 +7,7 @@
 2. Some clients, such as Java's, offer HTTP/2 with each request (`Upgrade: h2c`). The server may ignore that
    (RFC 9110 §7.8). But the parser then takes the body for the other protocol and reads it as the next request. So such
    a request is parsed again without the offer.
-3. The rest of a request must come in time: a head within `HEAD` seconds, a body within `BODY`.
+3. The rest of a request must come in time: a head within `HEAD_SECONDS`, a body within `BODY_SECONDS`.
 4. The parser cannot handle an address of more than 64 KiB, which a filter may have. So the query is kept separately.
 """
 
@@ -36,17 +36,17 @@ from mnemolog.gateway.call import GatewaySettings
 from mnemolog.runtime.settings.checks import allowed_origins
 from mnemolog.runtime.settings.settings import Settings
 
-LIMIT = 256 << 10
+MAX_HEAD_BYTES = 256 << 10
 """Bytes. A filter by three names of 4,096 characters, percent-encoded with twelve characters each, has 144 KiB."""
 
 
-HEAD = 30.0
-BODY = 300.0
+HEAD_SECONDS = 30.0
+BODY_SECONDS = 300.0
 """Seconds: enough for the largest body on a slow connection."""
 
 
 class Heads(HttpToolsProtocol):
-    """One connection. It is closed if more than `LIMIT` bytes come without completing a head or a piece of a body.
+    """One connection. It is closed if more than `MAX_HEAD_BYTES` come without completing a head or a piece of a body.
 
     It is also closed if the rest of a request does not come in time.
     """
@@ -78,14 +78,14 @@ class Heads(HttpToolsProtocol):
     def _give_up(self) -> None:
         """Close the connection, unless the response to an earlier request is still being sent."""
         earlier: RequestResponseCycle | None = self.cycle
-        if self._rest == HEAD and earlier is not None and not earlier.response_complete:
-            self._wait(HEAD)
+        if self._rest == HEAD_SECONDS and earlier is not None and not earlier.response_complete:
+            self._wait(HEAD_SECONDS)
         elif not self.transport.is_closing():
             self.transport.close()
 
     def on_message_begin(self) -> None:
         """Start waiting for the rest of the head."""
-        self._rest = HEAD
+        self._rest = HEAD_SECONDS
         super().on_message_begin()
 
     def data_received(self, data: bytes) -> None:
@@ -95,13 +95,13 @@ class Heads(HttpToolsProtocol):
         super().data_received(data)
         if self._rest != self._waited:  # most requests come in one piece and need no timer
             self._wait(self._rest)
-        if self._since > LIMIT and not self.transport.is_closing():
-            self.send_400_response(f"The head of a request has at most {LIMIT} bytes.")
+        if self._since > MAX_HEAD_BYTES and not self.transport.is_closing():
+            self.send_400_response(f"The head of a request has at most {MAX_HEAD_BYTES} bytes.")
 
     def on_headers_complete(self) -> None:
         """Reset the counter and handle the request, unless it must be parsed again."""
         self._since = 0
-        self._rest = BODY
+        self._rest = BODY_SECONDS
         other = self.parser.should_upgrade() and self.parser.get_method() != b"CONNECT"
         self._offered = other and not self._should_upgrade()
         if not self._offered:

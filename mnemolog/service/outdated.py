@@ -39,7 +39,8 @@ class _Change:
 
     def is_missed_by(self, words: set[str]) -> bool:
         """Tell whether a text has at least half of the words that no longer hold, and not all that replace them."""
-        stale, fresh = self.old_words - self.new_words, self.new_words - self.old_words
+        stale = self.old_words - self.new_words
+        fresh = self.new_words - self.old_words
         return 0 < len(stale) <= 2 * len(stale & words) and not (fresh and fresh <= words)
 
 
@@ -72,7 +73,8 @@ class _CorrectionFinder:
     async def _trace(self, memory: MemoryRow) -> _Change | None:
         """Follow a memory to its last successor. Return None if what it says still holds."""
         cites = memory["learned"]["cites"] if "learned" in memory else ()
-        last, was_replaced = memory, False
+        last = memory
+        was_replaced = False
         if memory.get("successor"):
             members = await self._read_lineage(memory)
             for _ in members:
@@ -120,7 +122,8 @@ class _CorrectionFinder:
         """Return the earlier texts of memories, and the expired ones, as far as these answers were given them."""
         given = {(item["id"], item["version"]) for row in answers for item in row.get("given", ())}
         rows = await self._ports.provenance.read_memories(self._tenant, {identifier for identifier, _ in given})
-        users, now = {row["invoker"] for row in answers}, self._ports.clock()
+        users = {row["invoker"] for row in answers}
+        now = self._ports.clock()
         # An answer may name any id, and another person's memory must not get into this person's context.
         rows = [row for row in rows if row["invoker"] in users]
         current = {row["id"]: row for row in rows if is_current(row, now)}

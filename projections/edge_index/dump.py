@@ -15,7 +15,7 @@ from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.projections.edge_index.folder import SHARD, lock_folder
 from mnemolog.projections.vectors.points import OFFSET, OWNER, PARTITION, TENANT, VERSION, make_checkpoint_id, owner
 
-_PAGE = 500
+_PAGE_POINTS = 500
 
 
 class EdgeDump:
@@ -53,13 +53,14 @@ class EdgeDump:
         """Yield all points except checkpoints."""
         following = None
         while True:
-            request = engine.ScrollRequest(offset=following, limit=_PAGE, with_payload=True, with_vector=True)
+            request = engine.ScrollRequest(offset=following, limit=_PAGE_POINTS, with_payload=True, with_vector=True)
             records, following = self._shard.scroll(request)
             for record in records:
                 said = record.payload or {}
                 if PARTITION not in said:
                     version = said.get(VERSION, -1)
-                    tenant, whose = str(said.get(TENANT, "")), str(said.get(OWNER, ""))
+                    tenant = str(said.get(TENANT, ""))
+                    whose = str(said.get(OWNER, ""))
                     yield StoredPoint(str(record.id), int(version), tenant, whose, list(record.vector or []))  # type: ignore[arg-type]
             if following is None:
                 return

@@ -41,11 +41,11 @@ _log = logging.getLogger(__name__)
 SHARD = "qdrant"
 POINTS, BATCH, DOOMED = "points", "batch", "doomed"
 PARTITIONS = 4096
-_ROOM = 192 << 20
+_FREE_BYTES = 192 << 20
 """Free bytes that the engine needs: for its initial files, and for writing to remove erased vectors."""
 _IDENTITY = "index.json"
 _LOCK = "lock"
-_WAL_FILE = 512 << 10
+_WAL_FILE_BYTES = 512 << 10
 """Bytes in a file of the engine's log, instead of its 32 MiB."""
 
 
@@ -95,8 +95,8 @@ def require_disk_space(folder: Path) -> None:
     The engine writes to sparse files that are mapped into memory: on a full disk, the system would kill the process.
     """
     free = shutil.disk_usage(folder).free
-    if free < _ROOM:
-        message = f"the vector index in {folder} needs {_ROOM >> 20} MiB of free disk space, not {free >> 20}"
+    if free < _FREE_BYTES:
+        message = f"the vector index in {folder} needs {_FREE_BYTES >> 20} MiB of free disk space, not {free >> 20}"
         raise Unavailable(message)
 
 
@@ -139,7 +139,7 @@ def _load_shard(path: Path) -> engine.EdgeShard:
     """Open a shard with small log files. The engine's Python API lacks that option, but its own file has it."""
     file = path / "edge_config.json"
     config = json.loads(file.read_bytes())
-    options = {"segment_capacity": _WAL_FILE, "segment_queue_len": 0, "retain_closed": 1}
+    options = {"segment_capacity": _WAL_FILE_BYTES, "segment_queue_len": 0, "retain_closed": 1}
     if config.get("wal_options") != options:
         _write_json(file, config | {"wal_options": options})
     return engine.EdgeShard.load(str(path))
@@ -206,7 +206,7 @@ def create(folder: Path, identity: Identity) -> engine.EdgeShard:
     return shard
 
 
-_PAD = "x" * (_WAL_FILE // 2)
+_PAD = "x" * (_WAL_FILE_BYTES // 2)
 _ROUNDS = 2
 _ENOUGH = 1_024
 """Writes after which the log must have started another file, even if an earlier release made large ones."""
@@ -238,17 +238,17 @@ def push_out(
     dimension: int,
     key: uuid.UUID,
     mark: dict[str, Any],
-    held: AbstractContextManager[object],
+    lock: AbstractContextManager[object],
 ) -> None:
     """Fill the log twice, so that the engine deletes its old files.
 
-    `held` is a lock that is taken for each write only, so that searches can run in between.
+    `lock` is a lock that is taken for each write only, so that searches can run in between.
     """
     pad = engine.Point(key, [0.0] * dimension, {**mark, "pad": _PAD})
     for _ in range(_ROUNDS):
         before = _list_closed_files(folder)
         for _ in range(_ENOUGH):
-            with held:
+            with lock:
                 shard.update(engine.UpdateOperation.upsert_points([pad]))
             if _list_closed_files(folder) - before:
                 break
@@ -258,7 +258,7 @@ def push_out(
             )
             raise Unavailable(message)
         shard.flush()
-    with held:
+    with lock:
         shard.update(engine.UpdateOperation.delete_points([key]))
 
 

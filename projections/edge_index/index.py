@@ -163,7 +163,8 @@ class EdgeVectors:
         2. Load it. An incomplete or unreadable index is deleted, with a warning, and replaced by an empty one.
         3. An empty index has no checkpoint, so its owner fills it from the log.
         """
-        folder, wanted = Path(path), Identity(model, dimension)
+        folder = Path(path)
+        wanted = Identity(model, dimension)
         with ExitStack() as hold:
             hold.enter_context(lock_folder(folder))
             require_disk_space(folder)
@@ -243,7 +244,8 @@ class EdgeVectors:
 
         At most once in ten seconds, as it flushes the index twice.
         """
-        soil, folder = self._soil, self._folder
+        soil = self._soil
+        folder = self._folder
         if soil is None or folder is None or not soil.there or self._clock() - self._scrubbed < _SCRUB_SECONDS:
             return False
         require_disk_space(folder)

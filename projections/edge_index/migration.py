@@ -26,7 +26,7 @@ from mnemolog.projections.edge_index.folder import Identity, identity_in, lock_f
 
 _log = logging.getLogger(__name__)
 _READY = "ready"
-_PATIENCE = 3 * 86_400
+_PATIENCE_SECONDS = 3 * 86_400
 """Seconds until a waiting index is deleted: there may be a weekend between the migration and the restart."""
 
 
@@ -112,7 +112,7 @@ def drop_forgotten(folder: Path) -> None:
     for made in list_pending_indexes(folder):
         ready = made / _READY
         try:
-            if time.time() - (ready if ready.exists() else made).stat().st_mtime > _PATIENCE:
+            if time.time() - (ready if ready.exists() else made).stat().st_mtime > _PATIENCE_SECONDS:
                 drop(made)
                 _log.info("deleted the vector index in %s, which no server has taken over", made)
         except (OSError, Unavailable) as error:

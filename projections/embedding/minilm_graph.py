@@ -83,7 +83,8 @@ class _Graph:
 
     def add_layer_norm(self, prefix: str, hidden: str) -> str:
         """Add a layer normalisation, and return its output."""
-        scale, bias = self.weight(f"{prefix}.LayerNorm.weight"), self.weight(f"{prefix}.LayerNorm.bias")
+        scale = self.weight(f"{prefix}.LayerNorm.weight")
+        bias = self.weight(f"{prefix}.LayerNorm.bias")
         return self.node("LayerNormalization", hidden, scale, bias, axis=-1, epsilon=_EPSILON)
 
     def model(self) -> ModelProto:
@@ -98,7 +99,9 @@ class _Graph:
 
 def _add_embeddings(graph: _Graph) -> str:
     """Add the input of the first layer: the embeddings of each token, of its position, and of the single segment."""
-    zero, one, two = graph.number(0), graph.number(1), graph.number(2)
+    zero = graph.number(0)
+    one = graph.number(1)
+    two = graph.number(2)
     tokens = graph.node("Slice", graph.node("Shape", "input_ids"), one, two)
     places = graph.node("Slice", graph.weight("embeddings.position_embeddings.weight"), zero, tokens, zero)
     segment = graph.node("Gather", graph.weight("embeddings.token_type_embeddings.weight"), zero)

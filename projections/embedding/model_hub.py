@@ -23,7 +23,7 @@ REPOSITORY = "sentence-transformers/all-MiniLM-L6-v2"
 REVISIONS = ("1110a243fdf4706b3f48f1d95db1a4f5529b4d41", "main")
 """The commit that is meant; and the branch, as a company's mirror may have nothing else."""
 _FILES = ["*.json", "vocab.txt", "model.safetensors"]
-_TIMEOUT = 30
+_TIMEOUT_SECONDS = 30
 _PAUSES = (2, 5)
 """How many seconds pass before it is tried again, when the hub did not answer."""
 
@@ -76,7 +76,7 @@ def download(model: BuiltinModel, *, force: bool) -> None:
         for revision in model.revisions:
             try:
                 if force:  # without the hub, the client would silently return what its cache has
-                    model_info(model.repository, revision=revision, timeout=_TIMEOUT)
+                    model_info(model.repository, revision=revision, timeout=_TIMEOUT_SECONDS)
                 _download_snapshot(model, revision, force_download=force)
             except Exception as error:  # noqa: BLE001 -- the client's errors have no base class in common
                 reasons.append(str(error.__cause__ or error).strip().partition("\n")[0].rstrip("."))

@@ -95,7 +95,8 @@ class OnnxEmbedder:
         are cores.
         """
         said = ModelExport.read(folder)
-        self._export, self._folder = said, folder
+        self._export = said
+        self._folder = folder
         self._threads = threads or min(cores(), _MOST_THREADS)
         try:
             self._tokenizer: Any = import_module("tokenizers").Tokenizer.from_file(str(folder / TOKENIZER))
@@ -122,7 +123,8 @@ class OnnxEmbedder:
 
     def _prove(self, folder: Path) -> None:
         """Raise UnusableModelError unless some texts get the expected vectors."""
-        texts, proof = list(self._export.proof), np.asarray(list(self._export.proof.values()))
+        texts = list(self._export.proof)
+        proof = np.asarray(list(self._export.proof.values()))
         try:
             together = run_steps(self._embed_in_steps(texts, _LOT_TOKENS, with_tokens=False, session=self._by_all))
             found = np.asarray(
@@ -171,7 +173,8 @@ class OnnxEmbedder:
         encodings: dict[str, Encoding] = {}
         end = 0
         for text, encoding in zip(distinct, tokens, strict=True):
-            start, end = end, end + 1 + len(encoding.overflowing)
+            start = end
+            end = end + 1 + len(encoding.overflowing)
             vector = rows[start] if end == start + 1 else normalise_vector(rows[start:end].mean(axis=0))
             own = self._collect_tokens(text, windows[start:end], states[start:end]) if with_tokens else None
             encodings[text] = Encoding(cast("Sequence[float]", vector), own)
@@ -179,12 +182,15 @@ class OnnxEmbedder:
 
     def _collect_tokens(self, text: str, windows: Sequence[Any], states: Sequence[Matrix]) -> Tokens:
         """Return the tokens of a text's windows, without those of the prompt and the model's own."""
-        prompt, whole = len(self._export.prompt), self._export.prompt + text
+        prompt = len(self._export.prompt)
+        whole = self._export.prompt + text
         ids: list[int] = []
         words: list[str] = []
         vectors = []
         for window, state in zip(windows, states, strict=True):
-            numbers, offsets, vocabulary = window.word_ids, window.offsets, window.ids
+            numbers = window.word_ids
+            offsets = window.offsets
+            vocabulary = window.ids
             own = [at for at, number in enumerate(numbers) if number is not None and offsets[at][1] > prompt]
             starts = {numbers[at]: offsets[at][0] for at in reversed(own)}
             ends = {numbers[at]: offsets[at][1] for at in own}

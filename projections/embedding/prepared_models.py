@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 _LIBRARIES = ("torch", "transformers", "sentence-transformers", "onnx", "onnxscript", "onnxruntime")
-_SLUG = 60
+_SLUG_CHARACTERS = 60
 
 
 def folder_for(model: str, models: Path) -> Path:
@@ -36,7 +36,7 @@ def folder_for(model: str, models: Path) -> Path:
     name = model if revision is None else f"{split(model)[0]}@{revision}"
     digest = hashlib.sha256(name.encode()).hexdigest()[:12]
     # The end of a long name is the more specific part.
-    return models / f"{re.sub('[^A-Za-z0-9._-]+', '-', name).strip('-')[-_SLUG:]}-{digest}"
+    return models / f"{re.sub('[^A-Za-z0-9._-]+', '-', name).strip('-')[-_SLUG_CHARACTERS:]}-{digest}"
 
 
 def load(model: str, models: Path) -> OnnxEmbedder:

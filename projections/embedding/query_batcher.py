@@ -18,9 +18,9 @@ from mnemolog.domain.ports.storage import Embedder, QueryText, embedded_part
 from mnemolog.projections.embedding.encoding import Encoding, encode
 from mnemolog.projections.embedding.model_traits import find_traits
 
-_AT_ONCE = 2
-_MOST = 32
-_LONG = 1_000
+_THREADS = 2
+_BATCH_QUERIES = 32
+_LONG_CHARACTERS = 1_000
 """Queries with more characters than this are embedded alone."""
 
 
@@ -39,13 +39,13 @@ class QueryBatcher:
         self._busy = 0
         self._working: set[asyncio.Task[None]] = set()
         # Own threads, so that queries waiting for the model do not block other reads.
-        self._threads = ThreadPoolExecutor(_AT_ONCE, thread_name_prefix="mnemolog-query")
+        self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="mnemolog-query")
 
     async def encode(self, text: str) -> Encoding:
         """Return the encoding of a query. Raises what the model raises."""
         mine = _PendingQuery(embedded_part(text), asyncio.get_running_loop().create_future())
         self._waiting.append(mine)
-        if self._busy < _AT_ONCE:
+        if self._busy < _THREADS:
             self._busy += 1
             task = asyncio.create_task(self._work())
             self._working.add(task)
@@ -80,15 +80,15 @@ class QueryBatcher:
     def _take_batch(self) -> list[_PendingQuery]:
         """Return the next batch: the longest waiting queries. A long query is alone; abandoned ones are dropped."""
         taken: list[_PendingQuery] = []
-        while self._waiting and len(taken) < _MOST:
+        while self._waiting and len(taken) < _BATCH_QUERIES:
             first = self._waiting[0]
             if first.encoding.done():  # the caller was cancelled
                 self._waiting.popleft()
                 continue
-            if taken and len(first.text) > _LONG:
+            if taken and len(first.text) > _LONG_CHARACTERS:
                 break
             taken.append(self._waiting.popleft())
-            if len(first.text) > _LONG:
+            if len(first.text) > _LONG_CHARACTERS:
                 break
         return taken
 

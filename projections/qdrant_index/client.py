@@ -207,7 +207,8 @@ async def _create(client: AsyncQdrantClient, wanted: Collection) -> None:
     except UnexpectedResponse as error:
         if error.status_code != HTTPStatus.CONFLICT:
             raise
-    keyword, whole = models.KeywordIndexType.KEYWORD, models.IntegerIndexType.INTEGER
+    keyword = models.KeywordIndexType.KEYWORD
+    whole = models.IntegerIndexType.INTEGER
     for name, schema in (
         (TENANT, models.KeywordIndexParams(type=keyword, is_tenant=True)),
         (OWNER, models.KeywordIndexParams(type=keyword)),

@@ -12,7 +12,7 @@ from mnemolog.domain.ports.storage import Scope
 from mnemolog.projections.qdrant_index.client import GONE, Collection, collections, translate_errors
 from mnemolog.projections.vectors.points import OFFSET, OWNER, PARTITION, TENANT, VERSION, make_checkpoint_id, owner
 
-_PAGE = 500
+_PAGE_POINTS = 500
 
 
 class QdrantDump:
@@ -45,14 +45,15 @@ class QdrantDump:
         while True:
             with translate_errors():
                 records, following = await self._client.scroll(
-                    name, limit=_PAGE, offset=following, with_payload=True, with_vectors=True
+                    name, limit=_PAGE_POINTS, offset=following, with_payload=True, with_vectors=True
                 )
             for record in records:
                 said = record.payload or {}
                 if PARTITION in said or GONE in said:
                     continue
                 vector = cast("list[float]", record.vector or [])
-                tenant, whose = str(said.get(TENANT, "")), str(said.get(OWNER, ""))
+                tenant = str(said.get(TENANT, ""))
+                whose = str(said.get(OWNER, ""))
                 yield StoredPoint(str(record.id), int(said.get(VERSION, -1)), tenant, whose, vector)
             if following is None:
                 return
@@ -61,9 +62,9 @@ class QdrantDump:
         """Count the points with these ids."""
         count = 0
         for name in await self._list_collections():
-            for start in range(0, len(identifiers), _PAGE):
+            for start in range(0, len(identifiers), _PAGE_POINTS):
                 with translate_errors():
-                    records = await self._client.retrieve(name, identifiers[start : start + _PAGE], [GONE])
+                    records = await self._client.retrieve(name, identifiers[start : start + _PAGE_POINTS], [GONE])
                 count += sum(GONE not in (record.payload or {}) for record in records)
         return count
 

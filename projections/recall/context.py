@@ -123,7 +123,10 @@ class _Packer:
 
     def __init__(self, query: str, zone: tzinfo | None, longest: int, *, least_cut: int) -> None:
         """A line has at most `longest` tokens. Room of less than `least_cut` is not worth finding a passage."""
-        self._query, self._zone, self._longest, self._least_cut = query, zone, longest, least_cut
+        self._query = query
+        self._zone = zone
+        self._longest = longest
+        self._least_cut = least_cut
         self.lines: list[Line] = []
         self.sizes: dict[str, int] = {}
         self.tokens = 0

@@ -56,7 +56,9 @@ class MemoryRanking:
     ) -> None:
         """`nearest` is `Vectors.search` in a scope. `read_hits` leaves out what may not be shown."""
         self._question = question
-        self._nearest, self._match_words, self._read_hits = nearest, match_words, read_hits
+        self._nearest = nearest
+        self._match_words = match_words
+        self._read_hits = read_hits
         self._words = _NO_WORDS
 
     async def prepare(self) -> None:
@@ -95,7 +97,8 @@ class MemoryRanking:
 
     async def _score_both(self, query: Encoding | None, wanted: int) -> tuple[list[Candidate], bool]:
         """Return the best by meaning and the best by words, and whether there are no others."""
-        words, threshold = self._words, self._question.threshold
+        words = self._words
+        threshold = self._question.threshold
         places = select_best(
             words.scores, _BY_WORDS * wanted, None if words.meeting is None else np.flatnonzero(words.meeting)
         )
@@ -134,7 +137,8 @@ class MemoryRanking:
 
     async def _find_near(self, vector: Sequence[float], top: int) -> tuple[Cosines, bool]:
         """Return about `top` nearest memories that meet the condition, and whether no others reach the threshold."""
-        words, among = self._words, None
+        words = self._words
+        among = None
         if words.meeting is not None:
             fitting = np.flatnonzero(words.meeting)
             if not len(fitting):

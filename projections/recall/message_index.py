@@ -35,7 +35,10 @@ class MessageIndex:
     """The messages of one owner, as an entry of an `OwnerCache`."""
 
     def __init__(self, store: Store, vectors: MessageVectors, partition: int, scope: Scope) -> None:
-        self._store, self._vectors, self._partition, self._scope = store, vectors, partition, scope
+        self._store = store
+        self._vectors = vectors
+        self._partition = partition
+        self._scope = scope
         self._index = keys.by_owner("messages", *scope)
         self._shelf = BlockShelf(store, partition, self._index)
         self._lock = asyncio.Lock()
@@ -87,7 +90,8 @@ class MessageIndex:
 
     async def _read_new(self) -> bool:
         """Add the new messages to the table. If they are many, or another one is gone, clear it and return False."""
-        store, partition = self._store, self._partition
+        store = self._store
+        partition = self._partition
         if self._count and await store.count(partition, self._index) <= self._count_at_load + BLOCK_ROWS:
             hidden_below = await self._read_hidden_below()
             page = await store.page(partition, self._index, after=(self._last_time, ""))
@@ -111,7 +115,8 @@ class MessageIndex:
             self._table = await asyncio.to_thread(MessageTable, [block.fields for block in blocks])
         end = 0
         for span, fields in blocks:
-            start, end = end, end + len(fields["ids"])
+            start = end
+            end = end + len(fields["ids"])
             if end > start and not hidden_below:
                 self._without_vector_block[span] = slice(start, end)
             self._count += span.rows
@@ -146,7 +151,8 @@ class MessageIndex:
 
     async def load_vectors(self, table: MessageTable) -> None:
         """Read the stored vectors of the messages that are new in the table, and put complete ones into blocks."""
-        seal, lacking = self._vectors.seal, self._without_vector_block
+        seal = self._vectors.seal
+        lacking = self._without_vector_block
         if lacking and not self._loaded:
             async for span, fields in self._shelf.read(_VECTORS, seal):
                 if span in lacking:

@@ -59,7 +59,8 @@ class MessageRanking:
         if self._query and encoding:
             needs_plain = question.for_prompt and self._query.vector is not encoding.vector
             scanned = table.cosines(self._query.vector, *([encoding.vector] if needs_plain else []))
-            cosines, plain = scanned[0], scanned[-1]
+            cosines = scanned[0]
+            plain = scanned[-1]
         lone = find_lone(table)
         own = score_text(words, cosines, table.embedded, ~self._recent, WEIGHTS.message_meaning * self._readable)
         self._text = standardise(own + self._trust * score_neighbours(table, own, lone))
@@ -134,11 +135,13 @@ class MessageRanking:
 
     def _merge_copies(self, scores: Scores) -> tuple[Scores, Scores]:
         """Return the scores of the messages that stand for their copies, each with the best, and of the others."""
-        table, question = self._table, self._question
+        table = self._table
+        question = self._question
         has_copies = np.zeros(len(scores), bool)
         has_copies[table.text_number[table.is_repeat]] = True
         places = np.flatnonzero(has_copies[table.text_number] & np.isfinite(scores))
-        merged, further = scores.copy(), np.full(len(scores), -np.inf)
+        merged = scores.copy()
+        further = np.full(len(scores), -np.inf)
         if not len(places):
             return merged, further
         texts = table.text_number[places]

@@ -39,7 +39,7 @@ Rows = dict[int, MessageRow | None]
 _MOST_ROWS = 2_000
 _LAST_SECONDS = 1.0
 """How long a process that ends goes on embedding."""
-_FEW, _MOMENT = 64, 2.0
+_AWAITED_MESSAGES, _INDEXING_WAIT_SECONDS = 64, 2.0
 """For up to so many messages without a vector, a search waits up to so many seconds."""
 
 
@@ -51,7 +51,7 @@ class MessageSearch:
         self._store = store
         self._vectors = MessageVectors(store, embedder)
         self._indexes = OwnerCache[MessageIndex](store, cache_bytes)
-        self._wait = min(wait, _MOMENT)
+        self._wait = min(wait, _INDEXING_WAIT_SECONDS)
         self._model_wait = wait
 
     @property
@@ -69,7 +69,7 @@ class MessageSearch:
             async with index.open_table() as table:
                 if not len(table):
                     return IndexProgress(0, 0)
-            done, _ = await asyncio.wait([index.start_embedding()], timeout=_MOMENT)
+            done, _ = await asyncio.wait([index.start_embedding()], timeout=_INDEXING_WAIT_SECONDS)
             for task in done:
                 if not task.cancelled() and (error := task.result()):
                     raise error
@@ -127,7 +127,9 @@ class MessageSearch:
     ) -> Encoding | None:
         """Return the query's encoding, once a few new messages are embedded; None if it has nothing to compare with."""
         async with index.open_table() as table:
-            if not table.select(question).any() or (len(table) > _FEW and not await index.has_vectors(table)):
+            if not table.select(question).any() or (
+                len(table) > _AWAITED_MESSAGES and not await index.has_vectors(table)
+            ):
                 return None
             missing = _count_missing(table, question)
         encoding = await query.get()
@@ -137,7 +139,7 @@ class MessageSearch:
             async with index.open_table() as table:
                 await index.load_vectors(table)
                 backlog = np.count_nonzero(~table.embedded)
-            if 0 < backlog <= _FEW:
+            if 0 < backlog <= _AWAITED_MESSAGES:
                 await asyncio.wait([index.start_embedding()], timeout=self._wait)
         return encoding
 

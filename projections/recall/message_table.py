@@ -46,7 +46,8 @@ def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
     rows = sorted(rows, key=itemgetter("ordinal"))
     last_numbers = {row["group"]: row["number"] for row in rows}
     spoken = [(row, speech) for row in rows if (speech := extract_speech(row))]
-    rows, speeches = [row for row, _ in spoken], [speech for _, speech in spoken]
+    rows = [row for row, _ in spoken]
+    speeches = [speech for _, speech in spoken]
     texts = [label_text(row, speech) for row, speech in spoken]
     groups: dict[str, int] = {}
     names: dict[str, int] = {}
@@ -111,7 +112,8 @@ class MessageTable:
 
     def _append_columns(self, blocks: Sequence[Fields]) -> None:
         start = len(self)
-        conversations, speakers = [self.conversation], [self.speaker]
+        conversations = [self.conversation]
+        speakers = [self.speaker]
         for block in blocks:
             self._last_number |= block["last_numbers"]
             self.ids += block["ids"]
@@ -141,7 +143,8 @@ class MessageTable:
         places = places[neighbours[NEXT + 1, places] == NONE]
         places = places[np.argsort(self.conversation[places], kind="stable")]
         for distance in (1, 2):
-            earlier, later = places[:-distance], places[distance:]
+            earlier = places[:-distance]
+            later = places[distance:]
             together = self.conversation[earlier] == self.conversation[later]
             neighbours[PREVIOUS + distance - 1, later[together]] = earlier[together]
             neighbours[NEXT + distance - 1, earlier[together]] = later[together]
@@ -170,7 +173,8 @@ class MessageTable:
     def cosines(self, *vectors: Sequence[float]) -> NDArray[np.float64]:
         """Return for each vector of length 1 its cosine with each message; 0 for those that are not embedded."""
         queries = np.array(vectors, np.float32)[:, None]
-        cosines, known = np.zeros((len(vectors), len(self))), min(len(self._codes), len(self))
+        cosines = np.zeros((len(vectors), len(self)))
+        known = min(len(self._codes), len(self))
         step = max(_SCANNED_NUMBERS // queries.shape[-1], 1)
         for start in range(0, known, step):
             rows = slice(start, min(start + step, known))

@@ -87,7 +87,8 @@ class MessageVectors:
 
     async def _encode(self, rows: Sequence[Row]) -> Sequence[Encoding]:
         """Encode messages together; if that fails, one by one, so that no text blocks the others."""
-        steps, result = encode_in_steps(self._embedder, [cut_for_model(row) for row in rows]), None
+        steps = encode_in_steps(self._embedder, [cut_for_model(row) for row in rows])
+        result = None
         while result is None:
             result = await asyncio.get_running_loop().run_in_executor(self._thread, advance, steps)
         if not isinstance(result, Exception):

@@ -6,31 +6,34 @@ import re
 
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.words.scoring import TermIndex
-from mnemolog.projections.words.terms import LONGEST
+from mnemolog.projections.words.terms import MAX_TEXT_CHARACTERS
 
 _SENTENCE_END = re.compile("(?<=[.!?] )|(?<=[\n\u3002\uff01\uff1f])")
 _CUT = "…"
-_LONGEST_QUERY = 2_000
+_MAX_QUERY_CHARACTERS = 2_000
 
 
 def find_passage(text: str, query: str, most_bytes: int) -> str:
     """Return the best sentence with as many around it as fit; the beginning if none matches. Cuts are marked."""
     room = most_bytes - 2 * len(_CUT.encode())
-    pieces = [piece for sentence in _SENTENCE_END.split(text[:LONGEST]) for piece in _split(sentence, room)]
+    pieces = [piece for sentence in _SENTENCE_END.split(text[:MAX_TEXT_CHARACTERS]) for piece in _split(sentence, room)]
     index = TermIndex()
     index.add(pieces)
-    start = int(index.scores(keep_ends(query, _LONGEST_QUERY)).argmax())
-    end, sizes = start + 1, [len(piece.encode()) for piece in pieces]
+    start = int(index.scores(keep_ends(query, _MAX_QUERY_CHARACTERS)).argmax())
+    end = start + 1
+    sizes = [len(piece.encode()) for piece in pieces]
     room -= sizes[start]
     while True:
         before = room
         if end < len(pieces) and sizes[end] <= room:
-            room, end = room - sizes[end], end + 1
+            room = room - sizes[end]
+            end = end + 1
         if start and sizes[start - 1] <= room:
-            room, start = room - sizes[start - 1], start - 1
+            room = room - sizes[start - 1]
+            start = start - 1
         if room == before:
             break
-    goes_on = end < len(pieces) or len(text) > LONGEST
+    goes_on = end < len(pieces) or len(text) > MAX_TEXT_CHARACTERS
     return _CUT * (start > 0) + "".join(pieces[start:end]).strip() + _CUT * goes_on
 
 

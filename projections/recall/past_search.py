@@ -26,7 +26,9 @@ class PastSearch:
     """One search."""
 
     def __init__(self, question: SearchQuestion, past: PastMoment, nearest_today: Nearest) -> None:
-        self._question, self._past, self._nearest_today = question, past, nearest_today
+        self._question = question
+        self._past = past
+        self._nearest_today = nearest_today
         self._today = WordMatches([], {}, np.zeros(0), TermIndex())
         self._kept = np.zeros(0, bool)
         self._replayed: dict[str, PastMemory] = {}
@@ -51,7 +53,9 @@ class PastSearch:
 
     def _match_words(self) -> WordMatches:
         """Put the replayed texts after the unchanged ones."""
-        today, query, where = self._today, self._question.text, self._question.where
+        today = self._today
+        query = self._question.text
+        where = self._question.where
         rows = dict(enumerate((one.memory for one in self._replayed.values()), len(self._kept)))
         today.texts.add([row["content"] for row in rows.values()])
         names = [*today.names, *(TextVersion(row["id"], row["text_version"]) for row in rows.values())]
@@ -77,7 +81,8 @@ class PastSearch:
     async def _find_nearest_unchanged(
         self, vector: Sequence[float], top: int, among: Sequence[str] | None
     ) -> list[VectorHit]:
-        kept, wanted = np.flatnonzero(self._kept), top
+        kept = np.flatnonzero(self._kept)
+        wanted = top
         while len(kept):
             if among is None and len(kept) <= wanted:
                 among = [self._today.names[at].id for at in kept.tolist()]

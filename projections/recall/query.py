@@ -29,7 +29,8 @@ def weigh_query(query: Encoding, texts: TermIndex) -> WeightedQuery:
     tokens = query.tokens
     if tokens is None or not (kept := [at for at, word in enumerate(tokens.words) if not is_stop_word(word)]):
         return WeightedQuery(query.vector)
-    words, vectors = [tokens.words[at] for at in kept], tokens.vectors[kept]
+    words = [tokens.words[at] for at in kept]
+    vectors = tokens.vectors[kept]
     pieces = Counter(words)  # or a word would count more the less the model knows it
     weights = (texts.rarity(words) / np.sqrt([pieces[word] for word in words])).astype(np.float32)
     first = np.argsort(-weights, kind="stable")[:_MOST_TOKENS]

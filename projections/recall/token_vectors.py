@@ -11,7 +11,7 @@ from mnemolog.projections.embedding.encoding import Tokens
 from mnemolog.projections.words.stop_words import is_stop_word
 
 _MOST_TOKENS = 64
-_BLOCK = 1 << 18
+_BLOCK_MULTIPLICATIONS = 1 << 18
 """Multiplications up to which BLAS stays on one thread. Its others would spin, and take cores from the model."""
 
 
@@ -34,7 +34,8 @@ def match_tokens(query: NDArray[np.float32], texts: Sequence[bytes]) -> NDArray[
     packed = np.frombuffer(b"".join(texts), np.uint8).reshape(-1, width)
     best = np.zeros((len(texts), tokens), np.float32)
     if len(packed):
-        step, bits = max(_BLOCK // query.size, 1), np.unpackbits(packed, axis=1, count=dimension)
+        step = max(_BLOCK_MULTIPLICATIONS // query.size, 1)
+        bits = np.unpackbits(packed, axis=1, count=dimension)
         sums = np.concatenate([bits[at : at + step].astype(np.float32) @ query.T for at in range(0, len(bits), step)])
         counts = np.array([len(text) // width for text in texts])
         highest = np.maximum.reduceat(sums, (np.cumsum(counts) - counts)[counts > 0])

@@ -153,14 +153,14 @@ RedisNode = str | bytes | int | BlockingConnectionPool
 """A key, for the node that has it, or the pool of a node."""
 
 _CHUNK_BYTES = 1 << 18
-_CHUNK = 1000
+_CHUNK_COMMANDS = 1000
 _KEYLESS = frozenset({"BGREWRITEAOF", "BGSAVE", "CONFIG", "INFO", "PING", "SCAN"})
-TIMEOUT = 10.0
+TIMEOUT_SECONDS = 10.0
 _MOVES = 5
 """How many nodes may name another one, until Redis counts as unavailable."""
 
 
-def connect(url: str, *, connections: int = 32, timeout: float = TIMEOUT, **options: Any) -> Client:
+def connect(url: str, *, connections: int = 32, timeout: float = TIMEOUT_SECONDS, **options: Any) -> Client:
     """Return a client for a URL (`redis://`, `rediss://`, `unix://`), with short time limits and without retries.
 
     `options` are redis-py's, for login and certificates.
@@ -231,7 +231,7 @@ class Link:
 class RedisTransport:
     """Sends requests to Redis and translates its errors."""
 
-    def __init__(self, client: Client, timeout: float = TIMEOUT) -> None:
+    def __init__(self, client: Client, timeout: float = TIMEOUT_SECONDS) -> None:
         """`timeout` is how many seconds Redis may take for an answer."""
         self._client = client
         self._timeout = timeout
@@ -270,7 +270,8 @@ class RedisTransport:
 
         While a slot moves, a node may name its former owner, which names the new one.
         """
-        moves, lost = 0, False
+        moves = 0
+        lost = False
         while True:
             try:
                 async with self.link(at) as link:
@@ -312,9 +313,10 @@ def _pack_chunks(commands: Iterable[RedisCommand]) -> Iterable[list[bytes]]:
         packed = pack_command(command)  # type: ignore[arg-type] # hiredis' type is wrong: any length is fine
         chunk.append(packed)
         size += len(packed)
-        if size > _CHUNK_BYTES or len(chunk) == _CHUNK:
+        if size > _CHUNK_BYTES or len(chunk) == _CHUNK_COMMANDS:
             yield chunk
-            chunk, size = [], 0
+            chunk = []
+            size = 0
     if chunk:
         yield chunk
 
@@ -324,7 +326,8 @@ _SCANNED = 500
 
 async def scan_keys(wire: RedisTransport, prefix: str) -> AsyncIterator[list[bytes]]:
     """Yield the keys that begin with a prefix, some at a time, maybe twice. Redis walks through all its keys."""
-    cursor, pattern = b"0", _escape_pattern(prefix) + "*"
+    cursor = b"0"
+    pattern = _escape_pattern(prefix) + "*"
     while True:
         async with wire.link(prefix) as link:
             ((cursor, keys),) = await link.ask(("SCAN", cursor, "MATCH", pattern, "COUNT", _SCANNED))

@@ -14,7 +14,7 @@ from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.redis_store.scripts import OFFSETS
 from mnemolog.projections.redis_store.versions import DISCARDED, VersionTracker, parse_checkpoint
 
-_STEP = 500
+_STEP_ITEMS = 500
 _SHORT = 20
 _ATTEMPTS = 10
 
@@ -52,7 +52,7 @@ class RedisDump:
         prefix = names.index("")
         async for keys in self._scan_keys(prefix, None if only is None else [names.index(name) for name in only]):
             some = [key.removeprefix(prefix.encode()).decode() for key in keys]
-            firsts = (("ZRANGE", key, 0, _STEP - 1, "WITHSCORES") for key in keys)
+            firsts = (("ZRANGE", key, 0, _STEP_ITEMS - 1, "WITHSCORES") for key in keys)
             scores, *pages = await self._wire.ask(("ZMSCORE", names.directory, *some), *firsts)
             for name, score, page in zip(some, scores, pages, strict=True):
                 if page or score is not None:
@@ -63,7 +63,8 @@ class RedisDump:
 
     async def find_unlisted(self, partition: int, expected: Sequence[Append]) -> Sequence[str]:
         """Return the names of the lists that lack some of these fact offsets."""
-        names, lacking = await self._versions.names(partition), list[str]()
+        names = await self._versions.names(partition)
+        lacking = list[str]()
         # Most lists are a memory's, and short: their first offsets are read together.
         firsts = await self._wire.ask(*(("LRANGE", names.offsets(name), 0, _SHORT) for name, _ in expected))
         for (name, offsets), first in zip(expected, firsts, strict=True):
@@ -80,30 +81,32 @@ class RedisDump:
 
     async def _digest_index(self, names: PartitionKeys, index: str, page: Sequence[bytes]) -> tuple[int, int]:
         """Return the digest and the number of an index's members, given their first page."""
-        digest, size, stem = 0, 0, stem_of(index)
+        digest = 0
+        size = 0
+        stem = stem_of(index)
         while True:
             # Every score must be 0: another one would change the order in which pages are read.
             pairs = zip(page[::2], page[1::2], strict=True)
             digest += digest_members(unpack_member(one, stem) if score == b"0" else (0, "?") for one, score in pairs)
             size += len(page) // 2
-            if len(page) < 2 * _STEP:
+            if len(page) < 2 * _STEP_ITEMS:
                 return digest, size
-            (page,) = await self._wire.ask(("ZRANGE", names.index(index), size, size + _STEP - 1, "WITHSCORES"))
+            (page,) = await self._wire.ask(("ZRANGE", names.index(index), size, size + _STEP_ITEMS - 1, "WITHSCORES"))
 
     async def _find_dangling_names(self, names: PartitionKeys) -> AsyncIterator[str]:
         """Yield the names in the directory that have no index."""
         start = 0
-        while page := (await self._wire.ask(("ZRANGE", names.directory, start, start + _STEP - 1)))[0]:
+        while page := (await self._wire.ask(("ZRANGE", names.directory, start, start + _STEP_ITEMS - 1)))[0]:
             sizes = await self._wire.ask(*(("ZCARD", names.index(name.decode())) for name in page))
             for name, size in zip(page, sizes, strict=True):
                 if not size:
                     yield name.decode()
-            start += _STEP
+            start += _STEP_ITEMS
 
     async def _scan_keys(self, prefix: str, only: Sequence[str] | None) -> AsyncIterator[list[bytes]]:
         if only is not None:
-            for at in range(0, len(only), _STEP):
-                yield [key.encode() for key in only[at : at + _STEP]]
+            for at in range(0, len(only), _STEP_ITEMS):
+                yield [key.encode() for key in only[at : at + _STEP_ITEMS]]
             return
         async for keys in scan_keys(self._wire, prefix):
             yield keys

@@ -62,7 +62,8 @@ class AbandonedViews:
 
     async def drop_due(self, projected: int) -> bool:
         """Delete what is due, given the offset of this release's views; return whether anything was deleted."""
-        now, offsets = self._clock(), await self._views.read_offsets(self._partition)
+        now = self._clock()
+        offsets = await self._views.read_offsets(self._partition)
         behind = [(names, offset) for names, offset in offsets.items() if offset < projected]
         self._behind_since = {views: self._behind_since.get(views, now) for views in behind}
         due = [names for (names, _), since in self._behind_since.items() if now - since >= ABANDONED_SECONDS]

@@ -24,9 +24,9 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import Client, RedisTransport, Script
 
 _log = logging.getLogger(__name__)
-_LOOK = 2.0
-_POLL = 0.2
-_PATIENCE = 3_600.0
+_LOOK_SECONDS = 2.0
+_POLL_SECONDS = 0.2
+_PATIENCE_SECONDS = 3_600.0
 """Seconds that a rewrite may take before it counts as failed."""
 
 _DONE = Script("""
@@ -78,7 +78,7 @@ class RedisFiles:
                 await self.step()
             except Unavailable as error:
                 _log.warning("cannot check whether Redis has to rewrite its files: %s", error)
-            await asyncio.sleep(_LOOK)
+            await asyncio.sleep(_LOOK_SECONDS)
 
     async def step(self) -> bool:
         """Rewrite the files if dropped rows wait for it and the pause is over; return whether that was done.
@@ -97,7 +97,7 @@ class RedisFiles:
         (drops,) = await self._wire.ask(("HGET", self._mark, "drops"))
         begun = self._clock()
         try:
-            async with asyncio.timeout(_PATIENCE):
+            async with asyncio.timeout(_PATIENCE_SECONDS):
                 await self._rewrite()
         except (Unavailable, TimeoutError) as error:
             self._report_trouble(error)
@@ -130,7 +130,7 @@ class RedisFiles:
             kept = await self._read_persistence()
             if not kept.busy:
                 return kept
-            await asyncio.sleep(_POLL)
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def _read_persistence(self) -> Persistence:
         texts = await self._wire.ask(("INFO", "persistence"), ("INFO", "server"))

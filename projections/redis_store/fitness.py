@@ -18,7 +18,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport, Script
 
 _log = logging.getLogger(__name__)
-_EVERY = 60.0
+_CHECK_SECONDS = 60.0
 _OTHER_KEY = Script("return redis.call('EXISTS', ARGV[1])")
 """KEYS a key; ARGV another key in the same slot."""
 
@@ -26,7 +26,7 @@ _OTHER_KEY = Script("return redis.call('EXISTS', ARGV[1])")
 class FitnessCheck:
     """The result of the last check, for one client."""
 
-    def __init__(self, wire: RedisTransport, every: float = _EVERY) -> None:
+    def __init__(self, wire: RedisTransport, every: float = _CHECK_SECONDS) -> None:
         """`every` is for how many seconds a check is valid."""
         self._wire = wire
         self._every = every

@@ -42,7 +42,7 @@ _DICTIONARY = (
     rb'],"group":["[\"messages\",\"\",\"group\",\"'
 )
 _ZERO = 1 << 63
-_SCORE = 8
+_SCORE_BYTES = 8
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _KINDS = {"messages": "message", "memories": "memory", "changed": "memory", "conversations": "group"}
 _INDEX = re.compile(rf'\["({"|".join(_KINDS)})","([^"\\]*)"')
@@ -116,17 +116,17 @@ def pack_member(score: int, key: str, stem: str) -> bytes:
         raise ValueError(message)
     short = key.startswith(stem) and _UUID.fullmatch(key, len(stem))
     packed = _BINARY + bytes.fromhex(short[0].replace("-", "")) if short else key.encode()
-    return (score + _ZERO).to_bytes(_SCORE, "big") + packed
+    return (score + _ZERO).to_bytes(_SCORE_BYTES, "big") + packed
 
 
 def unpack_member(member: bytes, stem: str) -> tuple[int, str]:
     """Return the score and the key of a member."""
-    text, _, binary = member[_SCORE:].partition(_BINARY)
+    text, _, binary = member[_SCORE_BYTES:].partition(_BINARY)
     digits = binary.hex()
     key = (
         f"{stem}{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}" if binary else text.decode()
     )
-    return int.from_bytes(member[:_SCORE], "big") - _ZERO, key
+    return int.from_bytes(member[:_SCORE_BYTES], "big") - _ZERO, key
 
 
 def _pack_id_line(key: str) -> bytes:

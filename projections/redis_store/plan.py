@@ -113,7 +113,8 @@ class Plan:
         self._vacated: dict[str, list[str]] = defaultdict(list)
         self._entering: dict[str, list[bytes]] = defaultdict(list)
         for key, row in self._rows.items():
-            before, after = set(row.before.values()), set(row.places.values())
+            before = set(row.before.values())
+            after = set(row.places.values())
             for index, score in before - after:
                 self._leaving[index].append(pack_member(score, key, stem_of(index)))
                 self._vacated[index].append(str(score))
@@ -128,7 +129,8 @@ class Plan:
     def commands(self, names: PartitionKeys, sizes: Mapping[str, int]) -> Iterator[RedisCommand]:
         """Yield the commands. `sizes` are the current ones of the `shrinking` indexes."""
         prefix = names.rows
-        dropped, written = list[str](), list[str | bytes]()
+        dropped = list[str]()
+        written = list[str | bytes]()
         for key, row in self._rows.items():
             if row.fields is None:
                 dropped += (prefix + key, names.attachments(key))

@@ -47,11 +47,11 @@ from mnemolog.projections.redis_store.scripts import (
 from mnemolog.projections.redis_store.versions import VersionTracker, parse_checkpoint, parse_filling, text_of
 from mnemolog.projections.stores.matching import fits, trace
 
-_STEP = 500
+_STEP_ROWS = 500
 _STEP_BYTES = 1 << 20
 _ATTEMPTS = 10
 _LOG_SECONDS = 5.0
-_CATCH_UP_SECONDS, _CATCH_UP_PAUSE = 1.0, 0.02
+_CATCH_UP_SECONDS, _CATCH_UP_PAUSE_SECONDS = 1.0, 0.02
 """How long views may take to reach an end that the log has just named. Under load they are always a little behind."""
 
 
@@ -242,13 +242,13 @@ class RedisStore:
         async def ask(names: PartitionKeys) -> Any:
             last = found[-1][0] if found else after
             low, high = f"({last}" if last >= beginning else f"[{beginning}", b"(%b\xff" % beginning.encode()
-            most = _STEP if limit is None else min(_STEP, limit - len(found))
+            most = _STEP_ROWS if limit is None else min(_STEP_ROWS, limit - len(found))
             return await self._wire.run(NAMES, [names.checkpoint, names.directory], names.index(""), low, high, most)
 
         while True:
             _, (page, sizes) = await self._read(partition, ask)
             found += [(name.decode(), size) for name, size in zip(page, sizes, strict=True)]
-            if len(page) < _STEP:
+            if len(page) < _STEP_ROWS:
                 return found
 
     async def offsets(
@@ -296,7 +296,8 @@ class RedisStore:
         Only what was expected before the request counts: of two simultaneous reads, the later may be answered first.
         """
         for _ in range(_ATTEMPTS):
-            wanted, known_origin = self._seen.get(partition), self._origins.get(partition)
+            wanted = self._seen.get(partition)
+            known_origin = self._origins.get(partition)
             names = await self._versions.names(partition)
             await self._fitness.check(names.checkpoint)
             text, *answer = await ask(names)
@@ -328,7 +329,7 @@ class RedisStore:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_CATCH_UP_SECONDS):
                         while end and (await self.checkpoint(partition) or redis_discard.DISCARDED).offset < end:  # noqa: ASYNC110 -- Redis tells nobody
-                            await asyncio.sleep(_CATCH_UP_PAUSE)
+                            await asyncio.sleep(_CATCH_UP_PAUSE_SECONDS)
                 self._origins[partition] = origin
         except TimeoutError:
             message = f"Redis may have older views of partition {partition}, and the log does not tell its end"
@@ -362,7 +363,7 @@ class _Scan:
 
     async def step(self, skip: int, limit: int | None) -> list[tuple[int, str, Row]]:
         """Return the matching rows among the next members: first from rank `skip` on, later after the last member."""
-        reach = _STEP if limit is None else min(limit, _STEP)
+        reach = _STEP_ROWS if limit is None else min(limit, _STEP_ROWS)
         skip = min(skip, NO_END)
         reverse = ("REV",) if self._reverse else ()
         way: tuple[str | bytes | int, ...]
@@ -406,8 +407,8 @@ async def _write(link: Link, names: PartitionKeys, ops: Sequence[Op], start: int
     keys = list(dict.fromkeys(op.key for op in ops if not isinstance(op, Append)))
     dropped = {op.key for op in ops if isinstance(op, Drop)}
     stored: dict[str, bytes | None] = dict.fromkeys(keys)
-    for at in range(0, len(keys), _STEP):
-        some = keys[at : at + _STEP]
+    for at in range(0, len(keys), _STEP_ROWS):
+        some = keys[at : at + _STEP_ROWS]
         parts = ["places" if key in dropped else "all" for key in some]
         _, *found = await link.run(ROWS, [names.checkpoint, *map(names.row, some)], *parts)
         stored |= zip(some, found, strict=False)  # none if the checkpoint has changed: then nothing is written

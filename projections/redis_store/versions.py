@@ -91,7 +91,7 @@ FIRST = "1"
 _MOVED = "moved "
 CURRENT = f" v{VERSION} "
 """What stands between offset and position in the checkpoints of this release."""
-_STEP = 500
+_STEP_KEYS = 500
 
 
 def text_of(checkpoint: Checkpoint, filling: str = "-") -> str:
@@ -222,14 +222,15 @@ class RedisVersions:
         if version == await self.live():
             message = f"version {version} of the projections is live"
             raise ValueError(message)
-        pattern, gone = f"{name_release(self._app)}:{version}:*", 0
+        pattern = f"{name_release(self._app)}:{version}:*"
+        gone = 0
         for node in self._wire.nodes(
             PartitionKeys(self._app, version, partition).checkpoint for partition in partitions
         ):
             cursor = b""
             while cursor != b"0":
                 async with self._wire.link(node) as link:
-                    ((cursor, keys),) = await link.ask(("SCAN", cursor or b"0", "MATCH", pattern, "COUNT", _STEP))
+                    ((cursor, keys),) = await link.ask(("SCAN", cursor or b"0", "MATCH", pattern, "COUNT", _STEP_KEYS))
                     gone += sum(await link.ask(*(("UNLINK", key) for key in keys)))
                 if keys:
                     yield gone
@@ -248,9 +249,10 @@ async def discard(link: Link, names: PartitionKeys) -> None:
 
 async def remove(link: Link, names: PartitionKeys) -> None:
     """Delete discarded views, the checkpoint last. Stop if another process has already done so."""
-    mark, cursor = names.checkpoint.encode(), b"0"
+    mark = names.checkpoint.encode()
+    cursor = b"0"
     while True:
-        scan = ("SCAN", cursor, "MATCH", f"{names.prefix}*", "COUNT", _STEP)
+        scan = ("SCAN", cursor, "MATCH", f"{names.prefix}*", "COUNT", _STEP_KEYS)
         # SCAN before WATCH: some services refuse it while a key is watched. The transaction checks the result anyway.
         (cursor, keys), _, text = await link.ask(scan, ("WATCH", mark), ("GET", mark))
         last = cursor == b"0"

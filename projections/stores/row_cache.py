@@ -18,9 +18,9 @@ from mnemolog.domain.ports.storage import Row
 from mnemolog.domain.values.view_ops import Op
 
 Page = Sequence[tuple[int, str, Row]]
-_ROWS, _LONGEST = 2_000, 2_000
+_MAX_ROWS, _MAX_ROW_CHARACTERS = 2_000, 2_000
 """How many rows are kept, and how many characters one may have."""
-_PAGES = 10_000
+_MAX_PAGES = 10_000
 
 
 class RowCache:
@@ -46,7 +46,7 @@ class RowCache:
         Who reads the table puts the page into what was returned here before: that is given up if it has changed since.
         """
         pages = self._pages if index.startswith(self._named) else None
-        if pages is not None and len(pages) >= _PAGES:
+        if pages is not None and len(pages) >= _MAX_PAGES:
             pages.clear()
         return pages
 
@@ -61,8 +61,8 @@ class RowCache:
     def finish_batch(self, rows: Mapping[str, str]) -> None:
         """Take the rows of a batch that is committed."""
         with self._lock:
-            self._rows.update((key, text) for key, text in rows.items() if len(text) <= _LONGEST)
-            while len(self._rows) > _ROWS:
+            self._rows.update((key, text) for key, text in rows.items() if len(text) <= _MAX_ROW_CHARACTERS)
+            while len(self._rows) > _MAX_ROWS:
                 self._rows.popitem(last=False)
         if self._pages is None:
             self._pages = {}

@@ -55,7 +55,7 @@ _NOT_IN = """ AND NOT (p.score < ? AND EXISTS (SELECT 1 FROM view_places
 WHERE "index" = (SELECT id FROM view_indexes WHERE name = ?) AND score = p.score AND "row" = p.row))"""
 _DISTRUSTED = "distrusted"
 _MAX = (1 << 63) - 1
-_FEW = 32
+_FEW_ROWS = 32
 """Rows that are read on the caller's thread: enough for the last messages of a chat."""
 _FEW_NAMES = 200
 _T = TypeVar("_T")
@@ -189,7 +189,7 @@ class SqliteStore:
             found = {row[0]: parse_checked_row(*row) for row in rows}
             return [found.get(key) for key in keys]
 
-        return await self._run_read(read, at_once=len(keys) <= _FEW)
+        return await self._run_read(read, at_once=len(keys) <= _FEW_ROWS)
 
     async def page(  # noqa: PLR0913 -- options, by name
         self,
@@ -246,7 +246,7 @@ class SqliteStore:
             return ((score, key, parse_checked_row(key, text, said)) for score, key, text, said in rows)
 
         def read(limit: int, skip: int, database: sqlite3.Connection) -> Sequence[tuple[int, str, Row]]:
-            if skip > _FEW and after is None:
+            if skip > _FEW_ROWS and after is None:
                 deep = _DEEP_PAGE.format(
                     order=order, before=">" if newest_first else "<", on="<=" if newest_first else ">="
                 )
@@ -262,10 +262,10 @@ class SqliteStore:
 
         if matches or unwanted:
             return await self._run_read(sift, at_once=False)
-        if limit is None and not skip and len(all_of_it := self._read(partial(read, _FEW + 1, 0))) <= _FEW:
+        if limit is None and not skip and len(all_of_it := self._read(partial(read, _FEW_ROWS + 1, 0))) <= _FEW_ROWS:
             return all_of_it
         limit = _MAX if limit is None else min(limit, _MAX)
-        return await self._run_read(partial(read, limit, skip), at_once=end is not None and end <= _FEW)
+        return await self._run_read(partial(read, limit, skip), at_once=end is not None and end <= _FEW_ROWS)
 
     async def count(self, partition: int, index: str, matches: Sequence[Match] = ()) -> int:
         """Return the number of rows in an index that match."""

@@ -48,7 +48,8 @@ def select_in(
     left = list(values)
     while left:
         size = next((size for size in _AT_ONCE if size >= len(left)), _AT_ONCE[-1])
-        some, left = left[:size], left[size:]
+        some = left[:size]
+        left = left[size:]
         some += [None] * (size - len(some))
         yield from database.execute(f"{sql} ({', '.join('?' * size)})", [*others, *some])
 
@@ -162,7 +163,12 @@ class Batch:
 
     def _store(self) -> None:
         grown: dict[int, int] = dict.fromkeys(self._made, 0)
-        left, bare, gone, changed, fresh, taken = [], [], [], [], [], []
+        left = []
+        bare = []
+        gone = []
+        changed = []
+        fresh = []
+        taken = []
         vacated = []
         following = self._find_next_number()
         for key, row in self._rows.items():

@@ -19,7 +19,7 @@ WaitIndexed = Callable[[int, int, float], Awaitable[bool]]
 
 _FEW, _MANY = 16, 256
 """Memories to look up, usually and at most. With more new ones, a search waits for the index."""
-_LOOK = 0.1
+_POLL_SECONDS = 0.1
 
 
 class Freshness:
@@ -44,7 +44,7 @@ class Freshness:
         while not await self._indexed(partition, offset, wait):
             if not await self.count_missing(partition, scope, vector, before=offset):
                 return True
-            wait = min(deadline - loop.time(), _LOOK)
+            wait = min(deadline - loop.time(), _POLL_SECONDS)
             if wait <= 0:
                 return False
         return True
@@ -78,7 +78,8 @@ class Freshness:
 
     async def _count_behind(self, partition: int, index: str, reached: int) -> int:
         """Count the memories whose text was set at or after an offset, by binary search."""
-        least, most = _MANY, await self._store.count(partition, index)
+        least = _MANY
+        most = await self._store.count(partition, index)
         while least < most:
             middle = (least + most) // 2
             entry = await self._store.page(partition, index, skip=middle, limit=1, newest_first=True)

@@ -47,20 +47,20 @@ BATCH = 256
 _CHECKPOINT_EVERY = 1_000
 _BATCH_CHARACTERS = EMBEDDED
 """Characters of all texts in a batch, unless a single text is longer. Embedding them takes less than a second."""
-_FRAME = 300
+_FRAME_BYTES = 300
 """Bytes of a fact's value besides its text."""
 _LOT_CHARACTERS = EMBEDDED
 """Characters embedded at once. After each such lot, the work can be stopped."""
-_LOOK = 1_000
+_LOOKAHEAD_FACTS = 1_000
 """Facts read at once when looking ahead."""
 _SHORT = 1_000
-_FEW = 8
+_PRIORITY_TEXTS = 8
 """How many texts of an owner get priority in one look ahead, and their maximum length."""
 _AHEAD = 10_000
 """Vectors kept in memory until their own batch comes: about 30 MB."""
 _LOOKING = 0.2
 """Seconds after which a batch is due again."""
-_BETWEEN = 0.2
+_LOOKAHEAD_PAUSE_SECONDS = 0.2
 """Seconds between looks ahead while a batch is being embedded."""
 
 _Sized = TypeVar("_Sized")
@@ -135,7 +135,8 @@ class Indexer:
         records = _take_within([record for record in read if record.offset < end], _BATCH_CHARACTERS, _work)
         if not records:
             if read or await self._has_only_markers(self.offset, end):
-                self.offset, self.behind = end, 0
+                self.offset = end
+                self.behind = 0
             return 0
         begun = time.monotonic()
         texts, gone = changes(records)
@@ -144,7 +145,7 @@ class Indexer:
         if still is None or still.offset <= records[-1].offset:
             return 0  # the store was lost between the reads, so a missing row means nothing
         self._looked, self._gone = max(self._looked, records[-1].offset + 1), set()
-        self._next_look = begun + _BETWEEN
+        self._next_look = begun + _LOOKAHEAD_PAUSE_SECONDS
         try:
             points = await self._embed_texts([one for one in wanted if not self._is_ahead(one)], self._overtake)
         except Unavailable:
@@ -193,7 +194,7 @@ class Indexer:
     async def _apply_removals(self, end: int) -> None:
         """Apply the removals before `end`, so that no erasure waits for an endpoint that is away."""
         offset = self.offset
-        while offset < end and (records := await self._log.facts(self._partition, offset, _LOOK)):
+        while offset < end and (records := await self._log.facts(self._partition, offset, _LOOKAHEAD_FACTS)):
             _, gone = changes(records)
             if gone and (stored := await self._vectors.find_stored(sorted(gone))):
                 await self._vectors.apply(self._partition, (), stored, self._stored)
@@ -206,7 +207,7 @@ class Indexer:
         projected = await self._store.read_checkpoint(self._partition)
         if projected is not None:
             await self._look_ahead(projected.offset)
-        self._next_look = time.monotonic() + _BETWEEN
+        self._next_look = time.monotonic() + _LOOKAHEAD_PAUSE_SECONDS
 
     def _is_over(self, point: Point) -> bool:
         """Tell whether the memory was removed or got a newer text while this one was being embedded."""
@@ -218,7 +219,7 @@ class Indexer:
         self._looked = max(self._looked, self.offset)
         begun = time.monotonic()
         while self._looked < end and len(self._ahead) < _AHEAD and time.monotonic() - begun < _LOOKING:
-            read = await self._log.facts(self._partition, self._looked, _LOOK)
+            read = await self._log.facts(self._partition, self._looked, _LOOKAHEAD_FACTS)
             records = [record for record in read if record.offset < end]
             if not records:
                 # Not asked again: on Kafka, the next batch would wait for the long poll that an empty read leaves.
@@ -328,7 +329,7 @@ def _is_about_memory(record: FactRecord) -> bool:
 
 def _work(record: FactRecord) -> int:
     """Return about how many characters of a fact are to be embedded, estimated from its size."""
-    return max(0, min(len(record.value or b""), EMBEDDED) - _FRAME) if _is_about_memory(record) else 0
+    return max(0, min(len(record.value or b""), EMBEDDED) - _FRAME_BYTES) if _is_about_memory(record) else 0
 
 
 def _take_few_per_owner(texts: Iterable[_Text]) -> list[_Text]:
@@ -337,7 +338,7 @@ def _take_few_per_owner(texts: Iterable[_Text]) -> list[_Text]:
     found = []
     for one in texts:
         counted[one.scope] += 1
-        if counted[one.scope] <= _FEW:
+        if counted[one.scope] <= _PRIORITY_TEXTS:
             found.append(one)
     return found
 

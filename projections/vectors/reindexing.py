@@ -20,7 +20,7 @@ from mnemolog.projections.views import keys
 _SAMPLES = 25
 _NEIGHBOURS = 25
 _TOP = 10
-_SAME = 0.99
+_SAME_SIMILARITY = 0.99
 
 
 class Index(NamedTuple):
@@ -96,7 +96,9 @@ class Reindexer:
     async def compare(self, new: Index, old: Index | None) -> IndexComparison:
         """Search for the samples in both indexes."""
         samples = [sample for partition in self._partitions for sample in await self._choose_samples(partition)]
-        found, found_before, common = 0, 0, 0.0
+        found = 0
+        found_before = 0
+        common = 0.0
         for done, sample in enumerate(samples):
             ours = await _search_sample(new, sample)
             found += await self._finds(ours, sample)
@@ -113,7 +115,7 @@ class Reindexer:
 
     async def _finds(self, hits: Sequence[VectorHit], sample: _Sample) -> bool:
         """Return whether a memory, or another with the same text, is found by its own text."""
-        alike = [hit.id for hit in hits if hit.similarity > _SAME]
+        alike = [hit.id for hit in hits if hit.similarity > _SAME_SIMILARITY]
         if sample.id in alike:
             return True
         rows = await self._store.rows(sample.partition, [keys.memory(sample.scope.tenant, one) for one in alike])
@@ -121,7 +123,8 @@ class Reindexer:
 
     async def _choose_samples(self, partition: int) -> Sequence[_Sample]:
         """Return memories from the whole range that was indexed, whose texts have not changed since."""
-        end, drawn = self._filled[partition], set[tuple[str, str, int]]()
+        end = self._filled[partition]
+        drawn = set[tuple[str, str, int]]()
         for _ in range(_SAMPLES):
             start = self._random.randrange(end) if end else 0
             records = await self._log.facts(partition, start, _NEIGHBOURS)

@@ -98,7 +98,8 @@ class BlockShelf:
             async for entry in self._iterate_entries(_find_start(blocks), end):
                 if _is_full(len(entries), characters) and entry[0] != entries[-1][0]:
                     await add_block(entries, entry[0] - 1)
-                    entries, characters = [], 0
+                    entries = []
+                    characters = 0
                 entries.append(entry)
                 characters += len(entry[2]["content"])
             return entries

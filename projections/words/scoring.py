@@ -22,7 +22,7 @@ from mnemolog.projections.words.terms import TEXT_BITS, Codes, list_han_characte
 
 Scores = NDArray[np.float64]
 
-_STEP = 250_000
+_STEP_CHARACTERS = 250_000
 """Characters that are split into terms at once, which takes a hundred times as many bytes."""
 _SMALLER = 8
 """How many times as large as the next part a part is at least."""
@@ -44,7 +44,7 @@ class _Terms(NamedTuple):
     @classmethod
     def of(cls, texts: Sequence[str]) -> _Terms:
         """Return the terms of these texts."""
-        if len(texts) > 1 and sum(map(len, texts)) > _STEP:
+        if len(texts) > 1 and sum(map(len, texts)) > _STEP_CHARACTERS:
             return cls.of(texts[: len(texts) // 2]).concatenate(cls.of(texts[len(texts) // 2 :]))
         codes, often = np.unique(terms(texts), return_counts=True)
         return cls(codes, np.minimum(often, _MOST_OFTEN).astype(np.uint16), len(texts))
@@ -61,8 +61,10 @@ class _Part:
 
     def __init__(self, postings: Mapping[str, Any]) -> None:
         """`postings` are the result of `_list_postings`."""
-        self._terms, self._ends = postings["terms"], postings["ends"]
-        self._places, self._often = postings["places"], postings["often"]
+        self._terms = postings["terms"]
+        self._ends = postings["ends"]
+        self._places = postings["places"]
+        self._often = postings["often"]
         self.lengths: NDArray[Any] = postings["term_counts"]
         self.many = len(self.lengths)
         self.size = sum(array.nbytes for array in (self._terms, self._ends, self._places, self._often, self.lengths))
@@ -93,7 +95,8 @@ class _Part:
         ends = having.cumsum()
         picked = (begins + having - ends).repeat(having)
         picked += np.arange(len(picked))
-        places, often = self._places.take(picked), self._often.take(picked)
+        places = self._places.take(picked)
+        often = self._often.take(picked)
         if self.kept is None:
             return having, places, often
         left = self.kept[places]
@@ -142,7 +145,8 @@ class TermIndex:
     def add(self, texts: Sequence[str]) -> None:
         """Add further texts. Another thread may do it."""
         last = _Terms.of(texts)
-        many, length = self._many + len(texts), self._length + int(last.often.sum(dtype=np.int64))
+        many = self._many + len(texts)
+        length = self._length + int(last.often.sum(dtype=np.int64))
         parts = self._parts.copy()
         while len(parts) > self._stored_parts and last.many * _SMALLER > parts[-1].many:
             last = parts.pop().terms.concatenate(last)
@@ -194,8 +198,10 @@ class TermIndex:
 
     def list_texts(self, codes: Codes) -> list[NDArray[Any]]:
         """Return for each result of `terms` the places of the texts that have this term."""
-        asked, numbers = codes >> TEXT_BITS, np.arange(len(codes))
-        all_places, all_numbers = [_NOWHERE], [_NOWHERE]
+        asked = codes >> TEXT_BITS
+        numbers = np.arange(len(codes))
+        all_places = [_NOWHERE]
+        all_numbers = [_NOWHERE]
         start = 0
         for part in self._parts:
             having, places, _ = part.find_postings(asked)

@@ -6,7 +6,7 @@
    and `Bahnhof` finds `Bahnhofswirt`. Words with symbols, such as `C++`, `3.11` or `INV-0815`, count with and without.
 3. Scripts without spaces between words, or with endings written onto them (such as Chinese, Japanese, Thai and Korean),
    are split into pairs of characters. An emoji or a currency sign is a term by itself.
-4. Only the first `LONGEST` characters of a text are used.
+4. Only the first `MAX_TEXT_CHARACTERS` characters of a text are used.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from numpy.typing import NDArray
 
 Codes = NDArray[np.uint64]
 
-LONGEST = 100_000
+MAX_TEXT_CHARACTERS = 100_000
 HAN = "\u3400-\u4dbf\u4e00-\u9fff"
 """The Chinese characters, for a class in a regular expression."""
 TEXT_BITS = np.uint64(24)
@@ -66,13 +66,14 @@ def terms(texts: Sequence[str], *, asked: bool = False, whole: bool = False) -> 
     A single character of a script without spaces is a term, too, so that it is found alone. In a query (`asked`), it is
     one only if it has no such neighbour. With `whole`, the pieces of words are left out.
     """
-    plains = [normalize_text(text[:LONGEST]) for text in texts]
+    plains = [normalize_text(text[:MAX_TEXT_CHARACTERS]) for text in texts]
     joined = "\0".join(["", *plains, ""])
     characters = np.frombuffer(joined.encode("utf-32-le"), np.uint32)
     places = np.repeat(np.arange(len(plains) + 1, dtype=np.uint64), [1, *(len(text) + 1 for text in plains)])
     kinds = _classify_characters()[np.minimum(characters, _PLANE)]
     many = characters.astype(np.uint64)
-    words, symbols = kinds == _WORD, np.flatnonzero(kinds == _SYMBOL)
+    words = kinds == _WORD
+    symbols = np.flatnonzero(kinds == _SYMBOL)
     found = [
         _hash_words(many, words),
         *([] if whole else [_hash_four_grams(many, words), *_hash_compounds(many, kinds)]),

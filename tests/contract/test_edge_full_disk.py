@@ -23,7 +23,7 @@ def test_without_room_nothing_is_written_and_with_room_all_goes_on(
     apply(made, [point(1), point(2)])
     apply(made, gone=[identifier(1)], checkpoint=2)
     with monkeypatch.context() as full:
-        full.setattr(folder, "_ROOM", 1 << 60)
+        full.setattr(folder, "_FREE_BYTES", 1 << 60)
         for change in (
             lambda: apply(made, [point(3)], checkpoint=3),
             lambda: apply(made, gone=[identifier(2)], checkpoint=3),

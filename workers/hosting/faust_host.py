@@ -24,7 +24,7 @@ from faust.app.base import BootStrategy
 from mode import Service
 
 _log = logging.getLogger(__name__)
-PATIENCE = 45.0
+PATIENCE_SECONDS = 45.0
 """Seconds that stopping may take. The supervisors in `deploy` wait longer before they kill."""
 
 
@@ -110,7 +110,7 @@ class _HostedService(Service):
         await self._hosted.stop()
 
 
-def host(name: str, hosted: Sequence[WorkerService], data: Path, patience: float = PATIENCE) -> None:
+def host(name: str, hosted: Sequence[WorkerService], data: Path, patience: float = PATIENCE_SECONDS) -> None:
     """Run all services in this process until a signal or a failure ends it. Never returns: raises SystemExit.
 
     After the signal or failure, the process ends within `patience` seconds.

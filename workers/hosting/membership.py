@@ -27,7 +27,7 @@ from mnemolog.workers.hosting.balancing import Member, Share, plan_shares
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go, with_timeout
 
 _log = logging.getLogger(__name__)
-HEARTBEAT = 1.5
+HEARTBEAT_SECONDS = 1.5
 _JOIN_MARGIN_SECONDS = 4.0
 """Seconds that the coordinator may take beyond a session: it answers once all others have joined or timed out."""
 _POLL_SECONDS = 5.0
@@ -217,7 +217,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
             auto_offset_reset="latest",
             partition_assignment_strategy=[self._assignor],
             session_timeout_ms=self._cluster.session * 1_000,
-            heartbeat_interval_ms=round(HEARTBEAT * 1_000),
+            heartbeat_interval_ms=round(HEARTBEAT_SECONDS * 1_000),
             max_poll_interval_ms=round(_HANGING_SECONDS * 1_000),
             consumer_timeout_ms=round(_POLL_SECONDS * 1_000),
             **self._cluster.options,

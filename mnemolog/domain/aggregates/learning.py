@@ -81,43 +81,44 @@ class Learn(Command):
         return self
 
 
-def learn(seen: StateReader, case: DecisionContext, command: Learn) -> Decision:
+def learn(reader: StateReader, context: DecisionContext, command: Learn) -> Decision:
     """Decide on a piece. Of two commands about the same message, the second is refused."""
     piece = command.target
-    group = message.group_of(seen, case, piece)
-    if group is None or not readings.can_read(seen, case, group, piece.messages, piece.context):
+    group = message.group_of(reader, context, piece)
+    if group is None or not readings.can_read(reader, context, group, piece.messages, piece.context):
         return Rejected(Reason.VERSION_MISMATCH, "a message of this piece has been read, withdrawn or erased meanwhile")
-    owner = memory.owner_mark(seen, case.tenant, piece.agent, piece.invoker)
+    owner = memory.owner_mark(reader, context.tenant, piece.agent, piece.invoker)
     for replaced in filter(None, (sentence.replaces for sentence in command.parts)):
-        name = stream(case.tenant, "memory", replaced.id)
-        old = memory.current(seen, name, case.now)
+        name = stream(context.tenant, "memory", replaced.id)
+        old = memory.current(reader, name, context.now)
         if old is None or old.owner != owner or not old.lineage or old.edited or old.kept:
             return Rejected(Reason.VERSION_MISMATCH, "only a current memory, as it was learned, can be replaced")
-        if refusal := memory.lost_update(seen, name, replaced.version):
+        if refusal := memory.lost_update(reader, name, replaced.version):
             return refusal
-    name = readings.name_piece(seen, group, piece.messages[0])
-    return [*_add_memories(seen, case, command, name), *_mark_read(seen, group, piece, name)]
+    name = readings.name_piece(reader, group, piece.messages[0])
+    return [*_add_memories(reader, context, command, name), *_mark_read(reader, group, piece, name)]
 
 
-def _add_memories(seen: StateReader, case: DecisionContext, command: Learn, piece_name: str) -> list[Draft]:
+def _add_memories(reader: StateReader, context: DecisionContext, command: Learn, piece_name: str) -> list[Draft]:
     """Return the new memories, and the facts that put each into its place in a lineage."""
     piece = command.target
     added: list[Draft] = []
     states: list[MemoryState] = []
     lineages: dict[str, dict[str, MemoryState]] = {}
     for nth, sentence in enumerate(command.parts):
-        identifier = case.new_id(nth)
-        name = stream(case.tenant, "memory", identifier)
-        state = _make_member(seen, case, sentence, nth)
+        identifier = context.new_id(nth)
+        name = stream(context.tenant, "memory", identifier)
+        state = _make_member(reader, context, sentence, nth)
         if follows := sentence.follows:
-            earlier, root = added[follows.part], states[follows.part].lineage
+            earlier = added[follows.part]
+            root = states[follows.part].lineage
             members = lineages.setdefault(root, {earlier.stream: states[follows.part]})
             state = state._replace(pinned=states[follows.part].pinned)
-            members[name] = state = _join(case, members, root, state, earlier.subject if follows.repeats else None)
-        elif sentence.replaces and (old := memory.live(seen, stream(case.tenant, "memory", sentence.replaces.id))):
-            members = lineages.setdefault(old.lineage, lineage.read_members(seen, old.lineage))
+            members[name] = state = _join(context, members, root, state, earlier.subject if follows.repeats else None)
+        elif sentence.replaces and (old := memory.live(reader, stream(context.tenant, "memory", sentence.replaces.id))):
+            members = lineages.setdefault(old.lineage, lineage.read_members(reader, old.lineage))
             state = state._replace(pinned=old.pinned)
-            members[name] = state = _join(case, members, old.lineage, state, sentence.repeats)
+            members[name] = state = _join(context, members, old.lineage, state, sentence.repeats)
         origin = nonempty(repeats=state.repeats, late=state.late)
         learned = Learned(piece=piece_name, cites=sentence.cites, model=piece.model, lineage=state.lineage, **origin)
         payload = MemoryAdded(
@@ -133,21 +134,21 @@ def _add_memories(seen: StateReader, case: DecisionContext, command: Learn, piec
     return [*added, *(draft for root, members in lineages.items() for draft in _retire_earlier(root, members))]
 
 
-def _make_member(seen: StateReader, case: DecisionContext, sentence: Sentence, nth: int) -> MemoryState:
+def _make_member(reader: StateReader, context: DecisionContext, sentence: Sentence, nth: int) -> MemoryState:
     """Return what a lineage needs to know of a new memory, which begins one of its own."""
-    known = from_text(sentence.created) if sentence.created else max(case.at, seen.slot(case.slot).last)
-    return MemoryState(lineage=case.new_id(nth), known=known)
+    known = from_text(sentence.created) if sentence.created else max(context.at, reader.slot(context.slot).last)
+    return MemoryState(lineage=context.new_id(nth), known=known)
 
 
 def _join(
-    case: DecisionContext, members: dict[str, MemoryState], root: str, new: MemoryState, repeats: str | None
+    context: DecisionContext, members: dict[str, MemoryState], root: str, new: MemoryState, repeats: str | None
 ) -> MemoryState:
     """Return a new memory as a member of the lineage `root`. If that is full, the memory keeps its own."""
-    repeated = members.get(stream(case.tenant, "memory", repeats)) if repeats else None
+    repeated = members.get(stream(context.tenant, "memory", repeats)) if repeats else None
     return new._replace(
         lineage=root if len(members) < lineage.LINEAGE_LIMIT else new.lineage,
         repeats=repeated.repeats or repeats if repeated and repeats else "",
-        late=case.rules.relearning and any(member.known > new.known for member in members.values()),
+        late=context.rules.relearning and any(member.known > new.known for member in members.values()),
     )
 
 
@@ -164,9 +165,9 @@ def _retire_earlier(root: str, members: dict[str, MemoryState]) -> list[Draft]:
     return drafts
 
 
-def _mark_read(seen: StateReader, group: str, piece: Piece, name: str) -> list[Draft]:
-    drafts = [readings.mark_seen(seen, group, identifier, name) for identifier in piece.context]
+def _mark_read(reader: StateReader, group: str, piece: Piece, name: str) -> list[Draft]:
+    drafts = [readings.mark_seen(reader, group, identifier, name) for identifier in piece.context]
     for nth, identifier in enumerate(piece.messages):
         outcome = nonempty(piece=not piece.failed and name, tokens=nth == 0 and piece.tokens, partly=piece.partly)
-        drafts.append(readings.mark_read(seen, group, identifier, **outcome))
+        drafts.append(readings.mark_read(reader, group, identifier, **outcome))
     return drafts

@@ -25,10 +25,10 @@ Changed = Mapping[str, MemoryState | None]
 """By stream, the states of memories after a decision's drafts; None for those that it erases."""
 
 
-def read_members(seen: StateReader, lineage: str) -> dict[str, MemoryState]:
+def read_members(reader: StateReader, lineage: str) -> dict[str, MemoryState]:
     """Return the members by stream, oldest first; none for the empty lineage of a memory that was not learned."""
-    rows = seen.list_owned(memory.lineage_mark(seen, lineage), LINEAGE_LIMIT) if lineage else ()
-    return sort_members({row.stream: state for row in rows if (state := memory.live(seen, row.stream))})
+    rows = reader.list_owned(memory.lineage_mark(reader, lineage), LINEAGE_LIMIT) if lineage else ()
+    return sort_members({row.stream: state for row in rows if (state := memory.live(reader, row.stream))})
 
 
 def sort_members(members: Mapping[str, MemoryState]) -> dict[str, MemoryState]:
@@ -73,12 +73,12 @@ def settle(members: Changed, *, pinned: bool = False) -> Iterator[Draft]:
             yield Draft(name, own_id(name), memory.MemoryRestored(instead_of=state.successor, **pin))
 
 
-def settle_lineages(seen: StateReader, changed: Changed) -> Sequence[Draft]:
+def settle_lineages(reader: StateReader, changed: Changed) -> Sequence[Draft]:
     """Return the facts that bring the lineages of changed memories in order."""
-    lineages = dict.fromkeys(state.lineage for name in changed if (state := memory.live(seen, name)))
+    lineages = dict.fromkeys(state.lineage for name in changed if (state := memory.live(reader, name)))
     drafts: list[Draft] = []
     for lineage in lineages:
-        members = read_members(seen, lineage)
+        members = read_members(reader, lineage)
         pinned = next((state.pinned for state in reversed(members.values()) if state.retired != "undone"), False)
         drafts += settle({name: changed.get(name, state) for name, state in members.items()}, pinned=pinned)
     return drafts

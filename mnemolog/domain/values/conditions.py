@@ -28,7 +28,7 @@ from mnemolog.domain.values.times import from_text
 MOST_CONDITIONS = 50
 MOST_VALUES = 1_000
 DEEPEST = 16
-LONGEST = 4_096
+MAX_TEXT_CHARACTERS = 4_096
 """The most characters of a key, or of a text to compare with."""
 
 Value = str | int | float | bool | None
@@ -158,8 +158,8 @@ class _Parser:
         if depth > 1 and not asked:
             _refuse(key, "must be compared with something; an empty object says nothing")
         for name, value in asked.items():
-            if not isinstance(name, str) or not name or len(name) > LONGEST:
-                _refuse(key, f"has a key that is no text of 1 to {LONGEST} characters")
+            if not isinstance(name, str) or not name or len(name) > MAX_TEXT_CHARACTERS:
+                _refuse(key, f"has a key that is no text of 1 to {MAX_TEXT_CHARACTERS} characters")
             if name in {"$and", "$or"} or (name.lower() in {"and", "or"} and _is_list(value)):
                 yield from self._parse_group(key, name, value, depth)
             elif name.startswith("$"):
@@ -195,7 +195,9 @@ def _check_operand(how: str, operand: Any) -> str | None:
     if several and not (_is_list(operand) and len(operand) <= MOST_VALUES):
         return f"needs a list of at most {MOST_VALUES} values after {how}"
     if not all(map(_is_value, operand if several else [operand])):
-        return f"needs a text of at most {LONGEST} characters, a number, true, false or null; for several, $in"
+        return (
+            f"needs a text of at most {MAX_TEXT_CHARACTERS} characters, a number, true, false or null; for several, $in"
+        )
     if how in _ORDERS and not (_is_number(operand) or isinstance(operand, str)):
         return f"needs a number or a text after {how}"
     if how in _SUBSTRINGS and not isinstance(operand, str):
@@ -209,7 +211,7 @@ def _is_list(value: object) -> bool:
 
 def _is_value(value: object) -> bool:
     if isinstance(value, str):
-        return len(value) <= LONGEST
+        return len(value) <= MAX_TEXT_CHARACTERS
     return value is None or isinstance(value, int) or (isinstance(value, float) and math.isfinite(value))
 
 

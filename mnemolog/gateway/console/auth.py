@@ -28,7 +28,7 @@ from mnemolog.gateway.auth import oauth
 from mnemolog.gateway.auth.authentication import NOBODY, AuthScheme, authenticate, find_client_principal, has_expired
 from mnemolog.gateway.auth.identity import resolve_token_tenant
 from mnemolog.gateway.call import Call, Gateway
-from mnemolog.gateway.console.issuer_login import LONGEST, IssuerLogin, SpentIds
+from mnemolog.gateway.console.issuer_login import LOGIN_SECONDS, IssuerLogin, SpentIds
 from mnemolog.gateway.operations import Operation
 from mnemolog.gateway.responses import Problem, answer, answer_no_content
 from mnemolog.service.context import Principal
@@ -135,7 +135,7 @@ class ConsoleAuth:
         page = (await parsing.parse_body(call, _MAX_BODY_BYTES)).get("page")
         begun = await self._login.begin(page, call.request.headers.get("origin"))
         response = answer({"url": begun.url})
-        _send(call.request, response, "-issuer", begun.cookie, LONGEST)
+        _send(call.request, response, "-issuer", begun.cookie, LOGIN_SECONDS)
         return response
 
     async def sign_out(self, call: Call) -> Response:

@@ -30,7 +30,7 @@ from mnemolog.gateway.responses import Problem
 from mnemolog.service.context import Principal
 from mnemolog.service.errors import Failure, ServiceError, invalid
 
-LONGEST = 600
+LOGIN_SECONDS = 600
 """Seconds that signing in may take."""
 _log = logging.getLogger("mnemolog.gateway")
 _ALGORITHM = "HS256"
@@ -124,7 +124,7 @@ class IssuerLogin:
         if sender not in {None, issuer.url}:  # RFC 9207
             why = f"the answer is from the issuer {ascii(sender)[:_QUOTED_CHARACTERS]}, not {issuer.url!r}"
             raise _refuse_answer(why)
-        self._spent.add(state, self._read_clock() + LONGEST, self._read_clock())
+        self._spent.add(state, self._read_clock() + LOGIN_SECONDS, self._read_clock())
         verifier = self._derive_secret("verifier", state)
         form = {"grant_type": "authorization_code", "code": code, "redirect_uri": page, "code_verifier": verifier}
         try:
@@ -148,7 +148,7 @@ class IssuerLogin:
         except (jwt.PyJWTError, ValueError, RecursionError):
             return None
         known = hmac.compare_digest(begun["state"].encode(), state.encode(errors="replace"))
-        return str(begun["page"]) if known and self._read_clock() < begun["began"] + LONGEST else None
+        return str(begun["page"]) if known and self._read_clock() < begun["began"] + LOGIN_SECONDS else None
 
     async def _verify_login(
         self, issuer: oidc.Issuer, provider: oidc.Provider, tokens: Mapping[str, Any], nonce: str

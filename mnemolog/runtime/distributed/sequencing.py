@@ -26,7 +26,7 @@ from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.hosting.assignment import Assignment, Handover
-from mnemolog.workers.hosting.membership import HEARTBEAT
+from mnemolog.workers.hosting.membership import HEARTBEAT_SECONDS
 from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_file import SnapshotFolder
@@ -38,7 +38,7 @@ _CAUGHT_UP = 5_000
 """A standby is ready once a round of catching up has found at most so many records."""
 _STANDBY_PAUSE_SECONDS = 0.1
 _TIDY_SECONDS = 600.0
-_FENCED = 2 * HEARTBEAT
+_FENCED = 2 * HEARTBEAT_SECONDS
 """Seconds to wait after being fenced: by then a heartbeat has told of any rebalance.
 
 If another process owns the partition, this work is then cancelled. If not, nobody else would do it.

@@ -23,7 +23,7 @@ from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.tracing import create_tracing
 from mnemolog.runtime.monitoring.worker_page import Health
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
-from mnemolog.workers.hosting.faust_host import PATIENCE, WorkerService, host
+from mnemolog.workers.hosting.faust_host import PATIENCE_SECONDS, WorkerService, host
 
 
 def run(settings: Settings, role: str) -> None:
@@ -57,7 +57,7 @@ def run(settings: Settings, role: str) -> None:
     if settings.health_port:
         hosted.append(Health(settings, chosen, watch.metrics))
     sequences = role in {"sequencer", "all"}
-    patience = PATIENCE + (settings.handover_seconds if sequences else 0)
+    patience = PATIENCE_SECONDS + (settings.handover_seconds if sequences else 0)
     try:
         with _lock_snapshots(settings) if sequences else nullcontext():
             host(f"mnemolog-{role}", hosted, _create_folder(settings.data / "faust"), patience)

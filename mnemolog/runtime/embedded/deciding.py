@@ -12,7 +12,7 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.runtime.data_folder import Folder
 from mnemolog.runtime.embedded.scrubbing import (
-    LONG,
+    LONG_WAIT_SECONDS,
     announce_wait,
 )
 from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser
@@ -33,7 +33,7 @@ async def decide_all(folder: Folder, log: SqliteLog, store: SqliteStore, rules: 
         await sequencing.start()
         erasing = UsageEraser(log, usage, FollowedOffsets(folder.usage_places), forget=lambda _: None, store=store)
         await erasing.step()
-        announce_at = time.monotonic() + LONG
+        announce_at = time.monotonic() + LONG_WAIT_SECONDS
         while True:
             while (transaction := await sequencing.step()) is not None:
                 await erasing.take(transaction.facts)

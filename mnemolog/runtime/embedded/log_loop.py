@@ -31,7 +31,7 @@ from mnemolog.runtime.embedded.command_queue import CommandQueue
 from mnemolog.runtime.embedded.housekeeping import Housekeeping
 from mnemolog.runtime.embedded.inbox import BESIDE, Inbox, PendingCallers, PendingCommand, fail_callers, settle
 from mnemolog.runtime.embedded.pipeline import Pipeline
-from mnemolog.runtime.embedded.scrubbing import LONG, announce_wait
+from mnemolog.runtime.embedded.scrubbing import LONG_WAIT_SECONDS, announce_wait
 from mnemolog.runtime.embedded.views import renew_views
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.process.full_disk import DISK_ERRORS, skip_if_disk_full
@@ -137,7 +137,7 @@ class LogLoop:
         request = self._housekeeping.request_scrub()
         self._inbox.wake()
         announced = False
-        while not futures.wait([request], LONG).done:
+        while not futures.wait([request], LONG_WAIT_SECONDS).done:
             if self.trouble or not self._thread.is_alive():
                 raise Unavailable(self.trouble or _STOPPED)
             if self.sequencing.erasing and not announced:

@@ -20,7 +20,7 @@ from mnemolog.runtime.process.full_disk import DISK_ERRORS
 from mnemolog.workers.log import sqlite_scrub
 from mnemolog.workers.log.sqlite import SqliteLog
 
-LONG = 2.0
+LONG_WAIT_SECONDS = 2.0
 """Seconds of waiting that are worth a message."""
 _PATIENCE_SECONDS = 5.0
 """Seconds to wait for a reader of the write-ahead log, or for whoever is just closing the index."""
@@ -52,7 +52,7 @@ def is_dirty(folder: Folder) -> bool:
 
 def is_quick(folder: Folder) -> bool:
     """Tell whether the database can be rewritten without a long pause of writes."""
-    return sqlite_scrub.estimate_rewrite_seconds(folder.database) <= LONG
+    return sqlite_scrub.estimate_rewrite_seconds(folder.database) <= LONG_WAIT_SECONDS
 
 
 async def scrub_database(folder: Folder, log: SqliteLog) -> None:

@@ -29,17 +29,17 @@ from mnemolog.runtime.settings.settings import Settings
 
 _log = logging.getLogger(__name__)
 _LOADING = "the embedding model is being loaded"
-_IDLE = 0.2
-_QUIET = 2.0
+_IDLE_SECONDS = 0.2
+_QUIET_SECONDS = 2.0
 """Seconds between two checks of a quiet index, if new facts wake the thread, or if there were none for a while."""
-_A_WHILE = 10.0
-_LOOK = 0.002
-_GATHER = 0.05
+_LONG_WAIT_SECONDS = 10.0
+_POLL_SECONDS = 0.002
+_GATHER_SECONDS = 0.05
 """Seconds that a text may wait for others, unless somebody searches: a batch takes little longer than one text."""
-_RETRY = 1.0
-_LATE = 5.0
+_RETRY_SECONDS = 1.0
+_LATE_SECONDS = 5.0
 """Seconds after which an index that is behind is reported; it is reported again after six times as long."""
-_PATIENCE = 2.0
+_PATIENCE_SECONDS = 2.0
 """Seconds that a batch may take to end when the server stops. Otherwise it is indexed again at the next start."""
 
 Followed = Callable[[], AbstractAsyncContextManager[tuple[Log, Store]]]
@@ -90,7 +90,7 @@ class IndexLag:
         self.reason = ""
         self._partition = partition
         self._since: float | None = None
-        self._next = _LATE
+        self._next = _LATE_SECONDS
 
     def update(self, behind: int) -> None:
         """Set how many facts are still to be indexed."""
@@ -98,14 +98,16 @@ class IndexLag:
         if not behind:
             if self.reason:
                 _log.info("partition %d: the search index has caught up", self._partition)
-            self.reason, self._since, self._next = "", None, _LATE
+            self.reason = ""
+            self._since = None
+            self._next = _LATE_SECONDS
             return
         self._since = now if self._since is None else self._since
         late = now - self._since
-        if late >= _LATE:
+        if late >= _LATE_SECONDS:
             self.reason = f"the texts of {behind} changes are still being embedded, for {late:.0f} s by now"
         if late >= self._next:
-            self._next = late + 6 * _LATE
+            self._next = late + 6 * _LATE_SECONDS
             _log.warning("partition %d: search is behind: %s", self._partition, self.reason)
 
 
@@ -187,7 +189,7 @@ class IndexThread:
         model = DetachedThread(load, "mnemolog-model")
         model.start()
         while model.is_alive() and not self._stopping.is_set():
-            model.join(_IDLE)
+            model.join(_IDLE_SECONDS)
         if not first.acquire(blocking=False) and self.loading.failed is None:
             run_blocking(self._main())
 
@@ -204,14 +206,15 @@ class IndexThread:
             await self._ended.wait_for(0, math.inf)
             for waiting in self._resting:
                 waiting.cancel()
-            _, late = await asyncio.wait(tasks, timeout=_PATIENCE)
+            _, late = await asyncio.wait(tasks, timeout=_PATIENCE_SECONDS)
             for task in late:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _keep(self, log: Log, store: Store, partition: int) -> None:
         """Index a partition until the thread is stopped. After an error, continue at the checkpoint."""
-        condition, prepared = self.conditions[partition], False
+        condition = self.conditions[partition]
+        prepared = False
         while not self._stopping.is_set():
             try:
                 self._open()
@@ -224,13 +227,13 @@ class IndexThread:
                 if condition.waiting != str(error):  # told once, not every second
                     _log.warning("indexing of partition %d waits: %s", partition, error)
                 condition.report_blocked(str(error))
-                await asyncio.sleep(_RETRY)
+                await asyncio.sleep(_RETRY_SECONDS)
             except BaseException as error:  # whatever the error is, even a panic of the engine: try again
                 if isinstance(error, asyncio.CancelledError) and self._stopping.is_set():
                     raise
                 _log.exception("the vector index cannot be written; trying again")
                 condition.report_blocked("the vector index cannot be written")
-                await asyncio.sleep(_RETRY)
+                await asyncio.sleep(_RETRY_SECONDS)
 
     def _open(self) -> None:
         """Open the index if it is closed. A new index may have fewer facts than the one before."""
@@ -272,16 +275,16 @@ class IndexThread:
             self._found[partition] = time.monotonic()
         elif not await self._wait_for_fact(partition, offset):
             return
-        if await asked.wait_for(offset, _GATHER) and not found:
-            await asyncio.sleep(_LOOK)  # a search waits for it, but it may not have arrived here yet
+        if await asked.wait_for(offset, _GATHER_SECONDS) and not found:
+            await asyncio.sleep(_POLL_SECONDS)  # a search waits for it, but it may not have arrived here yet
 
     async def _wait_for_fact(self, partition: int, offset: int) -> bool:
         """Wait for a fact for a while; return whether one has come. Stopping ends this at once."""
         if self._stopping.is_set():
             return False
         told = self._projected or self._asked[partition]
-        quiet = self._projected is not None or time.monotonic() - self._found[partition] > _A_WHILE
-        news = told.wait_for(offset, _QUIET if quiet else _IDLE)
+        quiet = self._projected is not None or time.monotonic() - self._found[partition] > _LONG_WAIT_SECONDS
+        news = told.wait_for(offset, _QUIET_SECONDS if quiet else _IDLE_SECONDS)
         waiting = asyncio.ensure_future(news)
         self._resting.add(waiting)
         try:

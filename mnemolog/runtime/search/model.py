@@ -23,7 +23,7 @@ from mnemolog.runtime.process.setup import disable_onnx_telemetry
 from mnemolog.runtime.settings.settings import Settings
 
 _log = logging.getLogger(__name__)
-_LOOK = 0.01
+_POLL_SECONDS = 0.01
 _FIRST_PAUSE_SECONDS = 0.5
 _LONGEST_PAUSE_SECONDS = 8.0
 _TOLD = f"{NOT_LOADED}; the server's log says why"
@@ -303,7 +303,8 @@ class LazyIndex:
             raise
 
     async def _close(self) -> None:
-        vectors, self._vectors = self._vectors, None
+        vectors = self._vectors
+        self._vectors = None
         if vectors is not None:
             try:
                 await vectors.close()
@@ -316,7 +317,8 @@ class WaitingEmbedder:
 
     def __init__(self, loading: LazyIndex, seconds: float) -> None:
         """A query waits up to `seconds`."""
-        self._loading, self._seconds = loading, seconds
+        self._loading = loading
+        self._seconds = seconds
         self._ending = threading.Event()
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
@@ -340,7 +342,7 @@ class WaitingEmbedder:
     def _wait(self) -> None:
         deadline = time.monotonic() + self._seconds
         while not self._loading.ready and not self._loading.failed and time.monotonic() < deadline:
-            if self._ending.wait(_LOOK):
+            if self._ending.wait(_POLL_SECONDS):
                 break
 
     @property

@@ -28,12 +28,12 @@ from mnemolog.runtime.sharing.protocol import (
     locate_socket,
 )
 
-LONGEST_SILENCE = 15.0
+MAX_SILENCE_SECONDS = 15.0
 """Seconds without a heartbeat after which a holder counts as suspended."""
-LEAST_PATIENCE = 3.0
+MIN_PATIENCE_SECONDS = 3.0
 ANY_MODEL = "*"
 """The model of a guest that searches with whichever its holder has."""
-_POLL = 0.05
+_POLL_SECONDS = 0.05
 
 
 class Guest:
@@ -43,13 +43,15 @@ class Guest:
         """The operator's commands do not search, and have no `model`."""
         self.lock = FileLock(folder / "sequencing.lock")
         """The holder's lock, to look at."""
-        self._folder, self._model, self._exclusive = folder, model, exclusive
+        self._folder = folder
+        self._model = model
+        self._exclusive = exclusive
         self._endpoint = endpoint
         self._idle: deque[Connection] = deque()
         self._busy: set[Connection] = set()
         self._aborted = False
 
-    def call(self, call: Call, silence: float = LONGEST_SILENCE) -> Reply:
+    def call(self, call: Call, silence: float = MAX_SILENCE_SECONDS) -> Reply:
         """Return the holder's reply. Raises HolderGone, or FolderInUse if the holder cannot serve this guest."""
         try:
             connection = self._take_idle() or self._connect(silence)
@@ -92,12 +94,12 @@ class Guest:
     def pause(self, since: float, patience: float) -> None:
         """Wait a moment for a holder that starts or ends. Raises FolderInUse if waiting longer is of no use."""
         waited = time.monotonic() - since
-        if waited > LEAST_PATIENCE and self._is_held_by_first_version():
+        if waited > MIN_PATIENCE_SECONDS and self._is_held_by_first_version():
             reason = "runs an earlier mnemolog that cannot share a folder: restart it with this version"
         elif waited > patience:
             reason = f"has served no other program for {patience:g} s: wait until it is done, or end it"
         else:
-            time.sleep(_POLL)
+            time.sleep(_POLL_SECONDS)
             return
         raise self._explain(reason)
 

@@ -245,7 +245,9 @@ class HolderThread(threading.Thread):
         self.folder = folder
         self.dispatcher: Future[Dispatcher] = Future()
         """Done once the folder is open, or with the reason why it is not."""
-        self._settings, self._lock, self._reserved_for = settings, lock, reserved_for
+        self._settings = settings
+        self._lock = lock
+        self._reserved_for = reserved_for
         self._loop = create_event_loop()
         self._stopping = asyncio.Event()
         self.interrupted = False
@@ -289,8 +291,10 @@ class HolderThread(threading.Thread):
 @contextmanager
 def claim_for_server(settings: Settings, folder: Folder) -> Iterator[None]:
     """Take the sequencing lock. A program that has it becomes a guest. Raises FolderInUse, Unavailable."""
-    lock, precedence = SequencingLock(folder), FileLock(folder.path / HANDOVER_LOCK)
-    guest, since = Guest(folder.path, settings.model), time.monotonic()
+    lock = SequencingLock(folder)
+    precedence = FileLock(folder.path / HANDOVER_LOCK)
+    guest = Guest(folder.path, settings.model)
+    since = time.monotonic()
     try:
         with folder.translate_errors():
             precedence.acquire(timeout=1)

@@ -36,7 +36,7 @@ from mnemolog.files import FileLock, call_after_fork, detach_descriptors
 from mnemolog.runtime.process.threads import finish_loading
 from mnemolog.runtime.settings.kept import keep_settings
 from mnemolog.runtime.settings.settings import OF_EMBEDDING, OF_PROGRAM, Settings
-from mnemolog.runtime.sharing.guest import LEAST_PATIENCE, LONGEST_SILENCE, Guest
+from mnemolog.runtime.sharing.guest import MAX_SILENCE_SECONDS, MIN_PATIENCE_SECONDS, Guest
 from mnemolog.runtime.sharing.helper import HelperProcess
 from mnemolog.runtime.sharing.idle import IdleLearningRequest
 from mnemolog.runtime.sharing.protocol import (
@@ -54,8 +54,8 @@ if TYPE_CHECKING:
     from mnemolog.runtime.sharing.holder import HolderThread
 
 _log = logging.getLogger(__name__)
-_AT_ONCE = 16
-_FINALIZER_WAIT = 3.0
+_THREADS = 16
+_FINALIZER_WAIT_SECONDS = 3.0
 _YIELD_SECONDS = 1.0
 """How long a command that has made way for a program leaves the folder to it."""
 _STARTING_LOCK = "starting.lock"
@@ -99,7 +99,7 @@ class FolderLease:
         self._records_reads = False
         self._learns_when_idle = bool(own.get("learn_after"))
         self._idle_learning: IdleLearningRequest | None = None
-        self._patience = max(patience, LEAST_PATIENCE)
+        self._patience = max(patience, MIN_PATIENCE_SECONDS)
         with _process.lock:
             self._folder = _folders.setdefault((settings, exclusive), _SharedFolder(settings, exclusive=exclusive))
         try:
@@ -142,7 +142,8 @@ class FolderLease:
 
     def require_erasures_finished(self) -> None:
         """Wait until what this lease has erased is in no file, whoever holds the folder. Raises Unavailable."""
-        erased, self.has_erased = self.has_erased, False
+        erased = self.has_erased
+        self.has_erased = False
         if erased and not self._folder.is_closed_with(self):  # closing does the same, and reports a failure
             _require_success(self._folder.call(Call(FINISH_ERASURES, actor=self._actor), self._patience))
 
@@ -189,7 +190,7 @@ class FolderLease:
 
         with suppress(RuntimeError):  # Python is ending, which closes all folders
             _thread.start_new_thread(release, ())  # unlike `Thread.start`, this takes no lock
-            done.acquire(timeout=_FINALIZER_WAIT)
+            done.acquire(timeout=_FINALIZER_WAIT_SECONDS)
 
     def _prepare(self, call: Call) -> Call:
         if self not in self._folder.leases:
@@ -224,12 +225,13 @@ class _SharedFolder:
 
     def __init__(self, settings: Settings, *, exclusive: bool) -> None:
         self.leases: set[FolderLease] = set()
-        self._settings, self._exclusive = settings, exclusive
+        self._settings = settings
+        self._exclusive = exclusive
         self._guest = self.make_guest()
         self._reset()
 
     def _reset(self) -> None:
-        self._threads = ThreadPoolExecutor(_AT_ONCE, "mnemolog-client")
+        self._threads = ThreadPoolExecutor(_THREADS, "mnemolog-client")
         self._lock = threading.RLock()
         self._holder: HolderThread | None = None
         self._helper: HelperProcess | None = None
@@ -283,7 +285,7 @@ class _SharedFolder:
         """Make a call that is not worth a wait, or a new holder. An error in the reply is logged."""
         with suppress(HolderGone, MnemologError):
             pending = self.submit_here(call)
-            reply = pending.result() if pending else self._guest.call(call, LEAST_PATIENCE)
+            reply = pending.result() if pending else self._guest.call(call, MIN_PATIENCE_SECONDS)
             if reply.status != HTTPStatus.OK:
                 _log.warning("%s", reply.body.decode())
 
@@ -310,7 +312,7 @@ class _SharedFolder:
         while True:
             with suppress(HolderGone):
                 pending = self.submit_here(call)
-                return pending.result() if pending else self._guest.call(call, min(patience, LONGEST_SILENCE))
+                return pending.result() if pending else self._guest.call(call, min(patience, MAX_SILENCE_SECONDS))
             if since is None:
                 since = time.monotonic()
             else:

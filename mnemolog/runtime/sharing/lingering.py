@@ -23,7 +23,8 @@ _PATIENCE_SECONDS = 60.0
 
 def wait_while_wanted(folder: Path, is_unused: Callable[[], bool]) -> None:
     """Return when the holder is unused, or somebody asks it to give way."""
-    handover, was_locked = FileLock(folder / HANDOVER_LOCK), False
+    handover = FileLock(folder / HANDOVER_LOCK)
+    was_locked = False
     with suppress(OSError):
         while not is_unused():
             is_locked = handover.is_locked()

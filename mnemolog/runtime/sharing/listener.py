@@ -17,7 +17,7 @@ from pathlib import Path
 from mnemolog.runtime.sharing.protocol import (
     ADDRESS,
     CHANNEL,
-    HEARTBEAT,
+    HEARTBEAT_SECONDS,
     LOOPBACK,
     Call,
     Connection,
@@ -28,7 +28,7 @@ from mnemolog.runtime.sharing.protocol import (
     locate_socket,
 )
 
-_HANDSHAKE = 10.0
+_HANDSHAKE_SECONDS = 10.0
 _MOST_STRANGERS = 64
 """Connections that have not proved themselves yet. Further ones are closed; a guest tries again."""
 
@@ -39,7 +39,8 @@ class Listener:
     def __init__(self, folder: Path, greeting: Greeting, submit: Callable[[Call], Future[Reply]]) -> None:
         """Start listening. The caller must have the sequencing lock. Raises OSError."""
         self._channel = folder / CHANNEL
-        self._greeting, self._submit = greeting, submit
+        self._greeting = greeting
+        self._submit = submit
         self._secret = secrets.token_bytes(32)
         self._strangers = threading.Semaphore(_MOST_STRANGERS)
         self._connections: dict[Connection, threading.Thread] = {}
@@ -65,7 +66,7 @@ class Listener:
         for connection, thread in self._connections.copy().items():
             with suppress(OSError):
                 connection.socket.shutdown(socket.SHUT_RDWR)
-            thread.join(HEARTBEAT)
+            thread.join(HEARTBEAT_SECONDS)
         if remove_files:
             shutil.rmtree(self._channel, ignore_errors=True)
 
@@ -77,7 +78,7 @@ class Listener:
                 try:
                     connection = Connection(self._socket.accept()[0])
                 except OSError:  # too many open files, perhaps
-                    time.sleep(HEARTBEAT)
+                    time.sleep(HEARTBEAT_SECONDS)
                     continue
                 if self._strangers.acquire(blocking=False):
                     self._start_serving(connection)
@@ -109,7 +110,7 @@ class Listener:
         progress: list[tuple[str, int, int]] = []
         pending = self._submit(call._replace(on_progress=lambda *step: progress.append(step)))
         try:
-            while wait([pending], HEARTBEAT).not_done:
+            while wait([pending], HEARTBEAT_SECONDS).not_done:
                 steps, progress[:] = progress[-1:], []
                 connection.send({"progress": steps[0]} if steps else {})
         finally:
@@ -119,7 +120,7 @@ class Listener:
 
     def _greet(self, connection: Connection) -> None:
         try:
-            connection.socket.settimeout(_HANDSHAKE)
+            connection.socket.settimeout(_HANDSHAKE_SECONDS)
             if connection.socket.family == socket.AF_INET:
                 connection.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             connection.authenticate(self._secret, as_holder=True)

@@ -44,11 +44,11 @@ RECORD_READS = "folder.record_reads"
 """Write the usage log now, with any further records."""
 
 PROGRAM_ACTOR = "anonymous"
-HEARTBEAT = 0.5
+HEARTBEAT_SECONDS = 0.5
 _PROTOCOL = 2
 _SIZES = struct.Struct("!IQ")
 _PROOF_BYTES = 32
-_LONGEST_PATH = 100
+_MAX_PATH_BYTES = 100
 _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 
 
@@ -154,7 +154,7 @@ def get_version() -> str:
 @contextmanager
 def locate_socket(channel: Path) -> Iterator[str]:
     """Provide a path to the channel's socket. It may have about 100 bytes; Linux offers a short way to any folder."""
-    if len(os.fsencode(channel / SOCKET)) > _LONGEST_PATH and sys.platform == "linux":
+    if len(os.fsencode(channel / SOCKET)) > _MAX_PATH_BYTES and sys.platform == "linux":
         descriptor = os.open(channel, os.O_RDONLY)
         try:
             yield f"/proc/self/fd/{descriptor}/{SOCKET}"

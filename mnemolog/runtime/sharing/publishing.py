@@ -72,7 +72,8 @@ class FolderPublishing:
 
     def flush(self) -> Sequence[Receipt]:
         """Have the batch decided. None is given up silently, so the returned list is empty. Raises Away."""
-        batch, self._batch = self._batch, []
+        batch = self._batch
+        self._batch = []
         self._batch_bytes = 0
         try:
             outcomes = self._guest.append([queued.record for queued, _ in batch]) if batch else []

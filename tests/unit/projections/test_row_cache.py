@@ -102,7 +102,7 @@ def test_rows_are_answered_as_the_last_batch_left_them(opened: Opened, monkeypat
     assert rows("a", "c") == [{"n": 1}, None]
     opened.apply(Drop("a"), Put("b", {"m": 3}))
     assert rows("a", "b") == [None, {"n": 2, "m": 3}]
-    monkeypatch.setattr(row_cache, "_ROWS", 1)
+    monkeypatch.setattr(row_cache, "_MAX_ROWS", 1)
     opened.apply(Put("d", {"n": 4}), Put("e", {"n": 5}))
     assert rows("d", "e", "b") == [{"n": 4}, {"n": 5}, {"n": 2, "m": 3}]
     assert len(opened.store._fresh._rows) == 1  # type: ignore[union-attr]

@@ -476,7 +476,7 @@ async def test_short_texts_go_between_the_windows_of_a_long_one() -> None:
 
     plant.embedder.between = written
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(indexer, "_BETWEEN", 0.0)
+        patch.setattr(indexer, "_LOOKAHEAD_PAUSE_SECONDS", 0.0)
         await plant.indexer.step()
     assert found[0] == 0
     assert found[-1] == 1
@@ -497,7 +497,7 @@ async def test_the_work_on_a_long_text_ends_when_its_memory_is_deleted() -> None
 
     plant.embedder.between = deleted
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(indexer, "_BETWEEN", 0.0)
+        patch.setattr(indexer, "_LOOKAHEAD_PAUSE_SECONDS", 0.0)
         assert await plant.indexer.step() == 1
     assert plant.embedder.parts == 2
     assert await plant.vectors.count() == 0

@@ -128,7 +128,7 @@ def test_in_the_end_each_text_is_indexed_and_learned_or_named_and_few_are_paid_t
 ):
     monkeypatch.setattr(model_endpoint, "_SHORTEST_PAUSE_SECONDS", 0.01)
     monkeypatch.setattr(embeddings, "_LONGEST_REST_SECONDS", 0.01)
-    monkeypatch.setattr(index_thread, "_RETRY", 0.01)
+    monkeypatch.setattr(index_thread, "_RETRY_SECONDS", 0.01)
     moody = MoodyEndpoint(seed)
     with served(lambda request: moody.answer(request)) as url:  # noqa: PLW0108 -- it becomes a method
         for name, value in {"EMBED_URL": url, "EXTRACT_URL": url, "EXTRACT_MODEL": "m"}.items():

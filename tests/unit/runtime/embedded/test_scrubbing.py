@@ -71,7 +71,7 @@ def test_guarantee_7_a_command_exports_previews_and_erases_across_frameworks(fol
     preview = run("people", "erase", NAME, "--tenant", "local", "--dry-run")
     assert "3 memories, 150 messages" in preview.out
     assert search_files(folder, [VECTOR])
-    monkeypatch.setattr(scrubbing, "LONG", 0)
+    monkeypatch.setattr(scrubbing, "LONG_WAIT_SECONDS", 0)
     erased = run("people", "erase", NAME, "--tenant", "local")
     assert all(f"notes.{NAME}" in ran.err for ran in (exported, preview, erased))
     assert "overwriting erased data takes" in erased.err
