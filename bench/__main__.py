@@ -39,13 +39,13 @@ from bench.rounds import CLOCKS
 from bench.search import search
 from bench.systems import HITS
 from mnemolog.runtime.process import setup
-from tests import servers_redis
+from tests.support import redis_servers
 
 RESULTS = Path(__file__).with_name("results.json")
 
 
 def _redis(_: Path) -> Mapping[str, float]:
-    server = servers_redis.RedisServer()
+    server = redis_servers.RedisServer()
     try:
         return redis_store(server.url)
     finally:

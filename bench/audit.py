@@ -44,7 +44,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector, project
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.process import setup
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.sequencer.loop import SequencerLoop
@@ -63,7 +63,7 @@ def audit(path: Path, facts: int = FACTS) -> dict[str, float]:
 
 
 async def _measure_folder(path: Path, wanted: int) -> dict[str, float]:
-    folder = Folder(path / "here")
+    folder = FolderFiles(path / "here")
     await _fill_folder(folder, wanted)
     log, views = folder.log(), folder.connection()
     walk = ChainCheck(0, 1, Differences())
@@ -92,7 +92,7 @@ async def _measure_folder(path: Path, wanted: int) -> dict[str, float]:
     at_once = time.perf_counter() - begun
     middle = Moment(position=Position(0, walk.position.offset // 2))
     replaying = await _seconds(lambda: replay_state(log, 1, AuditSubject(tenant="bench"), middle, project))
-    out, there = path / "out", Folder(path / "there")
+    out, there = path / "out", FolderFiles(path / "there")
     out.mkdir()
     exporting = await _seconds(lambda: export(log, 1, out, ExportManifest("now", {})))
     new = there.log()
@@ -128,7 +128,7 @@ async def _read(log: Facts) -> None:
         pass
 
 
-async def _fill_folder(folder: Folder, wanted: int) -> None:
+async def _fill_folder(folder: FolderFiles, wanted: int) -> None:
     """Fill a folder: a third events in batches, a third memories, a third changes of them."""
     log, connection = folder.log(), folder.connection()
     store, rules = SqliteStore(folder.connection), Rules()

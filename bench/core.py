@@ -29,7 +29,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command, dump_given
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.workers.log.sqlite import connect
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
@@ -43,10 +43,10 @@ _TENANT, _USER = "bench", "u"
 
 def core(path: Path) -> dict[str, float]:
     """Return figures per second, and their ratios to the bare commit."""
-    return asyncio.run(_measure(Folder(path)))
+    return asyncio.run(_measure(FolderFiles(path)))
 
 
-async def _measure(folder: Folder) -> dict[str, float]:
+async def _measure(folder: FolderFiles) -> dict[str, float]:
     log, connection = folder.log(), folder.connection()
     store = SqliteStore(folder.connection)
     rules = Rules()

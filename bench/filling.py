@@ -18,10 +18,10 @@ from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id
-from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.projector import Projector
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
@@ -61,7 +61,7 @@ class FolderFiller:
 
 
 @asynccontextmanager
-async def open_filler(folder: Folder) -> AsyncIterator[FolderFiller]:
+async def open_filler(folder: FolderFiles) -> AsyncIterator[FolderFiller]:
     """Open a folder to be filled; leave it as a server does that has ended."""
     log, connection = folder.log(), folder.connection()
     log._durable.execute("PRAGMA synchronous=OFF")  # noqa: SLF001 -- filling is not what is measured
@@ -93,7 +93,7 @@ def make_batches(embedder: Embedder, size: int, name_person: Callable[[int], str
         yield Batch(users, sentences(len(users), seed=start + 1), rows.astype(np.float32))
 
 
-async def fill_memories(folder: Folder, embedder: Embedder, batches: Iterable[Batch]) -> None:
+async def fill_memories(folder: FolderFiles, embedder: Embedder, batches: Iterable[Batch]) -> None:
     """Store and index memories as a server would."""
     async with open_filler(folder) as filled:
         index = EdgeVectors.open(folder.vectors, model=embedder.model, dimension=embedder.dimension)

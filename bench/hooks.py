@@ -21,7 +21,7 @@ from pathlib import Path
 
 from mnemolog.runtime.search.model import locate_model_cache
 from mnemolog.runtime.settings.settings import Settings
-from tests.sandbox import Sandbox, answer, prompt, read_context
+from tests.support.sandbox import Sandbox, answer, prompt, read_context
 
 _ROUNDS = 7
 _QUESTION = "Why did the invoice test fail in the billing module?"

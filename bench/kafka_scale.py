@@ -44,10 +44,10 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.sqlite import connect
 from mnemolog.workers.sequencer.loop import BATCH, SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
-from tests.brokers import Kafka
 from tests.doubles.snapshot import MemorySnapshot
 from tests.killing.processes import Deployment, Node
-from tests.servers_redis import RedisServer
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import RedisServer
 
 _COMMANDS = 24_000
 _LOOK = 0.1

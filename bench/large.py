@@ -31,7 +31,7 @@ from mnemolog.domain.aggregates.session_commands import (
 from mnemolog.domain.aggregates.space import ByUser, CreateSpace, NewSpace
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.server_process import ServerProcess, run_json
 from mnemolog.workers.sequencer.decide_batch import Sequencer
@@ -49,7 +49,7 @@ _ROUNDS = 60
 def large(path: Path, facts: int = FACTS) -> dict[str, float]:
     """Return figures in milliseconds, seconds and bytes."""
     os.environ["MNEMOLOG_MODEL"] = "hashing"
-    folder = Folder(path)
+    folder = FolderFiles(path)
     start = time.perf_counter()
     asyncio.run(_fill(folder, facts))
     filled = time.perf_counter() - start
@@ -104,7 +104,7 @@ def _reads(line: Line) -> dict[str, float]:
     }
 
 
-async def _fill(folder: Folder, facts: int) -> None:
+async def _fill(folder: FolderFiles, facts: int) -> None:
     async with open_filler(folder) as filled:
 
         async def made(command: Command) -> str:
@@ -130,7 +130,7 @@ async def _fill(folder: Folder, facts: int) -> None:
             left -= _IN_A_SESSION
 
 
-def _state(folder: Folder) -> dict[str, float]:
+def _state(folder: FolderFiles) -> dict[str, float]:
     """Return the size of the sequencer's state per stream, and its memory per event."""
     database = folder.connection()
     (stream,) = database.execute("SELECT avg(length(name) + length(row)) FROM state_streams").fetchone()

@@ -20,7 +20,7 @@ from bench.core import resident
 from bench.filling import AGENT, TENANT, open_filler, sentences
 from mnemolog import Memory
 from mnemolog.domain.aggregates.memory import AddMemory, NewMemory, Owner
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.process.server_process import ServerProcess, run_json
 
 MEMORIES, OF_ONE, PEOPLE = 1_000_000, 100_000, 10_000
@@ -33,7 +33,7 @@ _PATIENCE = 900
 def people(path: Path) -> dict[str, float]:
     """Return figures in milliseconds, seconds and bytes."""
     os.environ["MNEMOLOG_MODEL"] = "hashing"
-    folder = Folder(path)
+    folder = FolderFiles(path)
     start = time.perf_counter()
     asyncio.run(_fill(folder))
     found: dict[str, float] = {
@@ -120,7 +120,7 @@ def _p50(ask: Callable[[], object], before: Callable[[], object] = lambda: None)
     return round(statistics.median(times) * 1e3, 2)
 
 
-async def _fill(folder: Folder) -> None:
+async def _fill(folder: FolderFiles) -> None:
     async with open_filler(folder) as filled:
         for start in range(0, MEMORIES, _AT_ONCE):
             commands = []

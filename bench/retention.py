@@ -42,9 +42,9 @@ from mnemolog.domain.values.records import START
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.views import keys
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.process import setup
 from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionReport
@@ -75,8 +75,8 @@ class Bench:
 
     def __init__(self, data: Path) -> None:
         """Open the folder."""
-        self.core = LogLoop(Folder(data), Rules(), write_wait=600.0)
-        self.due = StoreDue(self.core.store)
+        self.core = LogLoop(FolderFiles(data), Rules(), write_wait=600.0)
+        self.due = StoreRetentionIndex(self.core.store)
 
     async def say(self, command: Command) -> Outcome:
         """Submit a command, which must be accepted."""
@@ -166,7 +166,7 @@ async def sweep(bench: Bench, count: int) -> None:
     await bench.say(SetRetention(target=Tenant(), parts=(RetentionChange(memory_days=0),)))
     due = await oldest(bench, count // 10)
     begun = time.perf_counter()
-    counted = await StoreDue(bench.core.store).count_older(TENANT, "memories", due)
+    counted = await StoreRetentionIndex(bench.core.store).count_older(TENANT, "memories", due)
     print_figure("previewed", f"{counted:,} in {1_000 * (time.perf_counter() - begun):.0f} ms")
 
     async def refused(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:

@@ -30,7 +30,7 @@ from mnemolog.domain.ports.storage import Embedder
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
 from mnemolog.runtime.process.setup import disable_onnx_telemetry
 from mnemolog.runtime.search.model import locate_model_cache
@@ -59,7 +59,9 @@ def search(path: Path, sizes: Sequence[int] = _SIZES) -> dict[str, float]:
     for size in sizes:
         data = path / str(size)
         data.mkdir(parents=True)
-        asyncio.run(fill_memories(Folder(data / "data"), embedder, make_batches(embedder, size, lambda _: _INVOKER)))
+        asyncio.run(
+            fill_memories(FolderFiles(data / "data"), embedder, make_batches(embedder, size, lambda _: _INVOKER))
+        )
         started = time.perf_counter()
         server = ServerProcess(data / "data").wait_ready()
         found[f"{size:,} memories: start until ready, s"] = round(time.perf_counter() - started, 2)

@@ -26,7 +26,7 @@ from bench.rounds import Cost, Figures, run_rounds, time_work
 from bench.systems import HITS, OURS, ChromaPeer, Mem0Peer, MemorySystem, Mnemolog
 from mnemolog.domain.ports.storage import Embedder
 from mnemolog.projections.embedding.prepared_models import folder_for
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.search.model import load_embedder, locate_model_cache
 from mnemolog.runtime.settings.settings import Settings
 
@@ -50,7 +50,7 @@ class Comparison:
     def measure(self) -> Figures:
         """Fill the stores and measure them. Writes come last, because they change the size."""
         batches = list(make_batches(self._embedder, self._size, self._name_person))
-        asyncio.run(fill_memories(Folder(self._path / OURS), self._embedder, batches))
+        asyncio.run(fill_memories(FolderFiles(self._path / OURS), self._embedder, batches))
         with closing(self._open_chroma()) as chroma:
             for batch in batches:
                 chroma.insert(*batch)

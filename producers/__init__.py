@@ -20,9 +20,9 @@ from mnemolog.producers.errors import (
     TooLarge,
     TopicMissing,
 )
+from mnemolog.producers.prepared_commands import ABSENT, Absent
 from mnemolog.producers.publisher import Publisher
 from mnemolog.producers.receipt import Placed, Receipt
-from mnemolog.producers.wishes import ABSENT, Absent
 
 __all__ = [
     "ABSENT",

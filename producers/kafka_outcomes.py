@@ -22,7 +22,7 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import OutcomeRecord
 from mnemolog.domain.values.topics import OUTCOMES
 from mnemolog.producers.errors import Away, NotAllowed, TopicMissing
-from mnemolog.producers.kafka_reason import opening
+from mnemolog.producers.kafka_connections import opening
 from mnemolog.producers.receipt import Expected, Receipt
 
 _PAGE_RECORDS = 5_000

@@ -25,9 +25,9 @@ from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.records import OutcomeRecord
 from mnemolog.producers.errors import Away, Invalid, PublishError
-from mnemolog.producers.http_server import Credentials, HttpServer, RequestRefused
+from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, bounded, slot_for
 from mnemolog.producers.receipt import Placed, Receipt, await_all
-from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, slot_for
+from mnemolog.producers.server_connection import Credentials, RequestRefused, ServerConnection
 
 _log = logging.getLogger(__name__)
 _LINGER_SECONDS = 0.005
@@ -92,7 +92,7 @@ class OverHttp:
 
     def __init__(self, url: str, credentials: Credentials, tenant: str) -> None:
         """Connect. Raises Invalid for an invalid URL, Away if no server answers."""
-        self._server = HttpServer(url, credentials)
+        self._server = ServerConnection(url, credentials)
         self._server.connect()
         self._tenant = tenant
         self._entropy = Entropy()

@@ -29,10 +29,10 @@ from mnemolog.domain.codec import command_headers, command_value
 from mnemolog.domain.values.ids import command_id, partition_of
 from mnemolog.domain.values.topics import COMMANDS, LARGEST_REQUEST
 from mnemolog.producers.errors import Away, Invalid, NotAllowed, PublishError, TooLarge
+from mnemolog.producers.kafka_connections import opening
 from mnemolog.producers.kafka_outcomes import KafkaOutcomes, shared_options
-from mnemolog.producers.kafka_reason import opening
+from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, bounded, slot_for
 from mnemolog.producers.receipt import Placed, Receipt, await_all
-from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, slot_for
 
 _SECRET_BYTES = 32
 Signs = Callable[[Mapping[str, str], bytes], Mapping[str, str]]

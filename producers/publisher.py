@@ -20,9 +20,9 @@ from mnemolog.domain.aggregates import maintenance, memory, message, policy, ses
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.schema import Command, Json
 from mnemolog.producers.errors import Invalid, Late, NotPublished, PublishError
+from mnemolog.producers.prepared_commands import ABSENT, Absent, given, set_only, wish_of, wished
 from mnemolog.producers.receipt import Receipt
 from mnemolog.producers.transport import Transport
-from mnemolog.producers.wishes import ABSENT, Absent, given, set_only, wish_of, wished
 
 if TYPE_CHECKING:
     from mnemolog.producers.signing import Signer

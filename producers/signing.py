@@ -21,7 +21,7 @@ from mnemolog.domain.text_files import json_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.producers.errors import Away, Invalid, NotAllowed
-from mnemolog.producers.http_server import Credentials, HttpServer, RequestRefused
+from mnemolog.producers.server_connection import Credentials, RequestRefused, ServerConnection
 
 _AGAIN = 60 * SECOND
 RENEWING = "mnemolog-renewal"
@@ -138,7 +138,7 @@ def spoken_as(signer: Signer, tenant: str, actor: str) -> tuple[str, str]:
 
 def renewed(key: KeyFile, url: str = "") -> str:
     """Return the next grant of a key from a mnemolog server. Raises NotAllowed, Away, Invalid."""
-    server = HttpServer(url or key.url, Credentials())
+    server = ServerConnection(url or key.url, Credentials())
     at = to_text(_read_clock())
     asked = {"tenant": key.tenant, "time": at, "signature": key.key.sign(renewal_message(key.tenant, key.id, at))}
     try:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+from mnemolog.producers.prepared_commands import PreparedCommand
 from mnemolog.producers.receipt import Receipt
-from mnemolog.producers.wishes import PreparedCommand
 
 
 class Transport(Protocol):

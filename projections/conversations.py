@@ -14,7 +14,7 @@ from typing import cast
 from mnemolog.domain.ports.queries import ConversationSpan, MessageRow, PageEnd
 from mnemolog.domain.ports.storage import Row
 from mnemolog.domain.values.ids import partition_of, slot_of
-from mnemolog.projections.owned import OwnedRows, Source, merge_pages
+from mnemolog.projections.owner_paging import OwnedRows, Source, merge_pages
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.messages import UNDATED
 

@@ -26,7 +26,7 @@ from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import partition_of, slot_in
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import to_text
-from mnemolog.projections.owned import Source, find_agents, gather, merge_pages
+from mnemolog.projections.owner_paging import Source, find_agents, gather, merge_pages
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.views import keys
 
@@ -39,7 +39,7 @@ _ELSEWHERE = {"known", "said"}
 """The times of imported memories and messages in the other system."""
 
 
-class Note(NamedTuple):
+class HoldOrErasure(NamedTuple):
     """A legal hold in a slot, or an erasure of a person that is under way.
 
     `things` are what is being erased, `actor` is who asked for it.
@@ -130,11 +130,11 @@ class StorePeople:
             "credentials": [_export_row(one._asdict()) for one in person.credentials],
         }
 
-    async def notes(self, tenant: str | None = None, user: str | None = None) -> Sequence[Note]:
+    async def notes(self, tenant: str | None = None, user: str | None = None) -> Sequence[HoldOrErasure]:
         """Return legal holds and erasures under way, of one person, a tenant or all tenants, oldest first."""
         index = keys.PERSONS if tenant is None else keys.index("persons", tenant, *([] if user is None else [user]))
         rows = await self._read_rows(index)
-        found = [Note(**{name: row[name] for name in Note._fields if name in row}) for row in rows]
+        found = [HoldOrErasure(**{name: row[name] for name in HoldOrErasure._fields if name in row}) for row in rows]
         return sorted(found, key=lambda note: note.created)
 
     # ---- inside ------------------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from mnemolog.domain.ports.queries import MemoryRow, MessageRow, list_pieces
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.streams import tenant_of
-from mnemolog.projections.owned import Place, Source, find_slots, match_fields, merge_pages
+from mnemolog.projections.owner_paging import Place, Source, find_slots, match_fields, merge_pages
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 

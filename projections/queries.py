@@ -1,6 +1,6 @@
 """Queries: what the HTTP interfaces read from rows and indexes, in one partition or in all of them.
 
-1. Pages of several partitions are merged by time of creation, then key, and counts are added (`owned.py`).
+1. Pages of several partitions are merged by time of creation, then key, and counts are added (`owner_paging.py`).
 2. A credential is read in its tenant's partition, so the trouble of another one locks nobody out.
 3. Nothing is read without its tenant, and nothing of a space without its user (guarantee 8).
 """
@@ -36,8 +36,8 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.records import Position
 from mnemolog.projections.conversations import list_conversations
-from mnemolog.projections.owned import OwnedRows, Source, gather, match_fields, merge_pages, select_owned
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.owner_paging import OwnedRows, Source, gather, match_fields, merge_pages, select_owned
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.retired import SelectedMemories
 from mnemolog.projections.views import keys as names
 from mnemolog.projections.views.erasures import erased_owners
@@ -185,7 +185,7 @@ class StoreQueries:
 
     async def count_older(self, tenant: str, category: Category, before: int, invoker: str | None = None) -> int:
         """Count a tenant's or a person's visible memories or messages that were created before an instant."""
-        return await StoreDue(self._store, self._partitions).count_older(tenant, category, before, invoker)
+        return await StoreRetentionIndex(self._store, self._partitions).count_older(tenant, category, before, invoker)
 
     async def live(self, tenant: str, kind: ThingKind, identifier: str) -> bool:
         """Return whether the tenant has this thing, and it is not hidden."""
@@ -195,7 +195,9 @@ class StoreQueries:
             case "message":
                 return await self.message(tenant, identifier) is not None
             case "session" | "space":
-                return await StoreDue(self._store, self._partitions).row(tenant, kind, identifier) is not None
+                return (
+                    await StoreRetentionIndex(self._store, self._partitions).row(tenant, kind, identifier) is not None
+                )
 
     async def user_of(self, tenant: str, kind: ThingKind, identifier: str) -> str | None:
         """Return the user to whom a thing belongs, or None if it does not exist or is hidden."""
@@ -213,7 +215,7 @@ class StoreQueries:
 
     async def count_spaces(self, tenant: str) -> int:
         """Count all spaces of the tenant that are not hidden."""
-        return await StoreDue(self._store, self._partitions).count_spaces(tenant)
+        return await StoreRetentionIndex(self._store, self._partitions).count_spaces(tenant)
 
     async def event_rows(self, tenant: str, session: str, sequences: Sequence[int]) -> Sequence[EventRow | None]:
         """Return the events with these sequence ids, in this order, None for those that do not exist."""

@@ -1,4 +1,4 @@
-"""Implements the port `Due` with a store: old records are at the beginning of an index by time."""
+"""Implements the port `RetentionIndex` with a store: old records are at the beginning of an index by time."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from mnemolog.domain.ports.retention import Category, DueExtraction, DueRecord, 
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.streams import own_id, tenant_of
-from mnemolog.projections.owned import Source, merge_pages
+from mnemolog.projections.owner_paging import Source, merge_pages
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
 _LISTS = {"memories": ("memories", "retired"), "messages": ("messages",)}
 
 
-class StoreDue:
+class StoreRetentionIndex:
     """Finds what is due, in the indexes of every partition."""
 
     def __init__(self, store: Store, partitions: int = 1) -> None:

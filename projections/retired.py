@@ -14,7 +14,7 @@ from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import Filter, is_current
 from mnemolog.domain.ports.storage import Match, Row, Store
 from mnemolog.domain.values.ids import partition_of
-from mnemolog.projections.owned import (
+from mnemolog.projections.owner_paging import (
     OwnedRows,
     Place,
     Source,

@@ -19,7 +19,7 @@ from mnemolog.domain.ports.search import (
 from mnemolog.domain.ports.storage import Embedder, Scope, Store, Vectors
 from mnemolog.domain.values.ids import partition_of, slot_of
 from mnemolog.projections.embedding.query_batcher import LazyEncoding, QueryBatcher
-from mnemolog.projections.finding import HybridSearch
+from mnemolog.projections.memory_search import HybridSearch
 from mnemolog.projections.recall.message_search import MessageSearch
 from mnemolog.projections.recall.message_table import MessageTable
 from mnemolog.projections.recall.query import keep_ends

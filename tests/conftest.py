@@ -16,8 +16,8 @@ from hypothesis import HealthCheck, settings
 from deploy.stack.kafka import JAVA_OPTIONS
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.runtime.process.setup import disable_onnx_telemetry
-from tests import brokers, containers
-from tests.secured import Secured, started
+from tests.support import brokers, containers
+from tests.support.secured import Secured, started
 
 JAVA_OPTIONS.append("-XX:TieredStopAtLevel=1")  # a test's broker ends before the optimising compiler pays off
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin in each of the hundreds of processes that start
@@ -26,7 +26,7 @@ os.environ["LANGUAGE"] = "C"  # or argparse looks for translations on disk, for 
 settings.register_profile("thorough", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("quick", settings.get_profile("thorough"), max_examples=25)
 settings.load_profile("quick")
-pytest_plugins = ["tests.selection", "tests.used_servers"]
+pytest_plugins = ["tests.selection", "tests.support.used_servers"]
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from mnemolog.domain.ports.storage import Checkpoint, Embedder, Point, Scope
 from mnemolog.domain.values.records import START
 from mnemolog.domain.values.view_ops import Op, Put, Rank
 from mnemolog.projections.search import ScopedSearch
-from mnemolog.projections.vectors.memory import MemoryVectors
+from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.views import keys
 from mnemolog.runtime.search.model import load_embedder
 from mnemolog.runtime.settings.settings import Settings
@@ -66,7 +66,7 @@ async def _share(known: Sequence[Memory], ask: Ask) -> float:
 
 async def _fill_search(known: Sequence[Memory], embedder: Embedder) -> ScopedSearch:
     """Return a search in the memories of one owner."""
-    store, vectors = MemoryStore(), MemoryVectors(embedder.dimension)
+    store, vectors = MemoryStore(), InMemoryVectors(embedder.dimension)
     ops: list[Op] = []
     points = []
     for number, (one, vector) in enumerate(zip(known, embedder.embed([one.text for one in known]), strict=True)):

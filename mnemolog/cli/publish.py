@@ -29,8 +29,8 @@ from mnemolog.domain.text_files import lines as lines_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
 from mnemolog.producers import Invalid, Publisher, PublishError, Receipt, TooLarge
+from mnemolog.producers.prepared_commands import parsed
 from mnemolog.producers.signing import KeyFile, Signer, spoken_as
-from mnemolog.producers.wishes import parsed
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.loading import expand_home

@@ -18,17 +18,17 @@ from mnemolog.runtime.connection import TenantCalls, connect
 from mnemolog.runtime.deployment import open_audit_log
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.retention import remains
+from mnemolog.runtime.retention import unpurged
 from mnemolog.runtime.retention.nights import NIGHTS, report_nights
-from mnemolog.runtime.retention.remains import NotPurged
+from mnemolog.runtime.retention.unpurged import NotPurged
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.retention import describe_unerased
 from mnemolog.service.retention_models import RetentionStatus, Sweep
 
 _WORDS = {
-    remains.VECTORS: "index whose own log may contain erased vectors; the server removes them when it is idle",
-    remains.REDIS: "server whose files may contain deleted rows until it rewrites them",
+    unpurged.VECTORS: "index whose own log may contain erased vectors; the server removes them when it is idle",
+    unpurged.REDIS: "server whose files may contain deleted rows until it rewrites them",
     "facts": "erased values that Kafka's cleaner has not removed yet",
     "commands": "commands, which contain their data, even if it was erased, until the topic's retention deletes them",
 }

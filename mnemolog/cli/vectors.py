@@ -21,9 +21,9 @@ from mnemolog.cli.terminal.options import (
     parse_count,
 )
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.edge_index.folder import Identity, identity_in
-from mnemolog.projections.edge_index.index import EdgeVectors
-from mnemolog.projections.edge_index.migration import (
+from mnemolog.projections.qdrant_edge_index.folder import Identity, identity_in
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+from mnemolog.projections.qdrant_edge_index.migration import (
     drop,
     hand_over,
     is_ready,
@@ -32,7 +32,7 @@ from mnemolog.projections.edge_index.migration import (
     mark_ready,
 )
 from mnemolog.projections.vectors.reindexing import Index, IndexComparison, Reindexer
-from mnemolog.runtime.data_folder import Folder, require_folder
+from mnemolog.runtime.data_folder import FolderFiles, require_folder
 from mnemolog.runtime.embedded.views import open_views
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.search.model import load_embedder, load_indexed
@@ -70,7 +70,7 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
     return _print_comparison(compared, options.model, ready=is_ready(folder.vectors, wanted))
 
 
-def _drop_in_folder(folder: Folder) -> int:
+def _drop_in_folder(folder: FolderFiles) -> int:
     left = list_pending_indexes(folder.vectors)
     for made in left:
         drop(made)
@@ -80,7 +80,7 @@ def _drop_in_folder(folder: Folder) -> int:
     return 0
 
 
-async def _open_current_index(settings: Settings, folder: Folder, stack: AsyncExitStack) -> Index | None:
+async def _open_current_index(settings: Settings, folder: FolderFiles, stack: AsyncExitStack) -> Index | None:
     """Return the current index, if no server has it open and the settings name its model."""
     folder.dismiss_lingering()
     held = identity_in(folder.vectors)

@@ -17,7 +17,7 @@ from unicodedata import east_asian_width
 
 import numpy as np
 
-from mnemolog.extraction.pieces import Line
+from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.projections.words.stop_words import is_stop_word
 from mnemolog.projections.words.terms import TEXT_BITS, normalize_text, terms
 
@@ -37,13 +37,13 @@ Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
 class Citer:
     """Cites the lines of one piece. A citation of `earlier` lines means that the sentence is not from the piece."""
 
-    def __init__(self, lines: Sequence[Line]) -> None:
+    def __init__(self, lines: Sequence[TranscriptLine]) -> None:
         self._lines = lines
         self._own = [(line, _find_terms(line.text)) for line in lines if line.by == "user"]
         names = (word for line in lines for word in normalize_text(line.name or "").split())
         self._speakers = {"user", "assistant", *names}
 
-    def cite(self, sentence: str, named: Sequence[int] = ()) -> list[Line]:
+    def cite(self, sentence: str, named: Sequence[int] = ()) -> list[TranscriptLine]:
         """Return the lines that support a sentence by its words, or else those that the model has `named`.
 
         If the earlier lines have all of the sentence that the others have, and more, then it comes from them.
@@ -63,7 +63,7 @@ class Citer:
         earlier = [line for line, counts in shared if line.earlier and counts]
         return [line for line in chosen if not line.earlier][-_CITATIONS:] or earlier or chosen
 
-    async def cite_by_meaning(self, sentences: Sequence[str], embed: Embed) -> dict[str, Line]:
+    async def cite_by_meaning(self, sentences: Sequence[str], embed: Embed) -> dict[str, TranscriptLine]:
         """Return the person's nearest line for each sentence that has a near one, and does not copy the assistant."""
         lines = sorted(self._lines, key=lambda line: line.by != "user")
         statements = [(line, text) for line in lines for text in _SENTENCE_END.split(line.text) if text.strip()]

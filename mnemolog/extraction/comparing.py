@@ -14,7 +14,15 @@ from itertools import count, islice, product
 from string import ascii_uppercase
 from typing import NamedTuple
 
-from mnemolog.extraction.model import InvalidAnswer, Meter, Prompt, Reader, TextRefused, WindowExceeded, format_json
+from mnemolog.extraction.model import (
+    InvalidAnswer,
+    Meter,
+    ModelReader,
+    Prompt,
+    TextRefused,
+    WindowExceeded,
+    format_json,
+)
 from mnemolog.extraction.pieces import pack
 from mnemolog.extraction.reading import SENTENCE_LENGTH
 
@@ -50,13 +58,13 @@ class Choice(NamedTuple):
     repeats: bool
 
 
-def count_fitting(reader: Reader, texts: Sequence[str]) -> int:
+def count_fitting(reader: ModelReader, texts: Sequence[str]) -> int:
     """Return how many of these texts, from the first on, the model can be offered for one sentence; one at least."""
     pages = pack(texts, reader.piece - SENTENCE_LENGTH, lambda text: len(text.encode()) + _FRAME_BYTES)
     return min(len(next(pages, [])), _CANDIDATE_LIMIT)
 
 
-async def compare_sentences(reader: Reader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:
+async def compare_sentences(reader: ModelReader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:
     """Return the choice for each sentence that repeats or contradicts a candidate. Raises ModelUnavailable."""
     chosen: dict[str, Choice] = {}
     asked = [pair for pair in candidates.items() if pair[1]]
@@ -65,7 +73,7 @@ async def compare_sentences(reader: Reader, candidates: Candidates, meter: Meter
     return chosen
 
 
-async def _ask(reader: Reader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:
+async def _ask(reader: ModelReader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:
     """If the question is too long or is refused, ask about each sentence alone, then with fewer candidates."""
     try:
         return await reader.ask(make_comparison(candidates), partial(_parse_choices, candidates), meter)

@@ -69,7 +69,7 @@ class LanguageModel(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Reader:
+class ModelReader:
     """One model of an endpoint. `piece` is how many bytes of text it is given at once."""
 
     endpoint: LanguageModel

@@ -18,7 +18,7 @@ _WEEKDAYS = ("Thursday", "Friday", "Saturday", "Sunday", "Monday", "Tuesday", "W
 T = TypeVar("T")
 
 
-class Line(NamedTuple):
+class TranscriptLine(NamedTuple):
     """A message or event, or a part of one. `by` is "user" for the person, and `name` the speaker's own.
 
     An `earlier` line was read before, and only explains the others.
@@ -36,7 +36,7 @@ class Line(NamedTuple):
         optional = nonempty(name=(self.name or "")[:_NAME_LENGTH], date=self.date, earlier=self.earlier)
         return format_json({"event": self.number, "by": self.by, **optional, "text": self.text})
 
-    def keep_end(self, size: int) -> Line:
+    def keep_end(self, size: int) -> TranscriptLine:
         """Return the line with only so much of its end as has this many bytes."""
         return self._replace(text=self.text.encode()[-size:].decode(errors="ignore"))
 
@@ -51,7 +51,7 @@ def format_date(time: int) -> str:
     return f"{to_text(time).partition('T')[0]} {_WEEKDAYS[time // DAY % len(_WEEKDAYS)]}"
 
 
-def split_line(line: Line, size: int) -> Iterator[Line]:
+def split_line(line: TranscriptLine, size: int) -> Iterator[TranscriptLine]:
     """Yield a line in parts of at most this size, which end at a space where there is one."""
     start = 0
     while start < len(line.text):

@@ -15,7 +15,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import project
 from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.runtime.ports import Deployment
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.sweeps import DeploymentSweeps
@@ -63,7 +63,7 @@ def build_services(backend: Backend) -> Services:
             backend.embedder,
             is_upgrading=backend.is_upgrading,
         )
-    due = StoreDue(store, partitions)
+    due = StoreRetentionIndex(store, partitions)
     ports = Ports(
         bus=bus,
         queries=queries,

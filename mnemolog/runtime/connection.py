@@ -21,7 +21,7 @@ from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.errors import MnemologError, WriteRefused
 from mnemolog.domain.values.outcomes import Outcome
-from mnemolog.runtime.data_folder import Folder, require_folder
+from mnemolog.runtime.data_folder import FolderFiles, require_folder
 from mnemolog.runtime.deployment import deployment
 from mnemolog.runtime.operator import operator_context
 from mnemolog.runtime.process.clock import now
@@ -77,7 +77,7 @@ async def connect(settings: Settings, *, new: bool = False) -> AsyncIterator[Con
     if settings.runtime == "kafka":
         async with _connect_to_kafka(settings) as (store, propose), _run_here(settings, store, propose) as connection:
             yield connection
-    elif (Folder(settings.data) if new else require_folder(settings)).is_frozen():  # nobody can hold it
+    elif (FolderFiles(settings.data) if new else require_folder(settings)).is_frozen():  # nobody can hold it
         async with open_store(settings) as store, _run_here(settings, store, _refuse_commands) as connection:
             yield connection
     else:

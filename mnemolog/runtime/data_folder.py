@@ -41,7 +41,7 @@ def _warn_once(message: str) -> None:
     _log.warning("%s", message)
 
 
-class Folder:
+class FolderFiles:
     """Paths and connections of one data folder."""
 
     def __init__(self, path: Path) -> None:
@@ -254,7 +254,7 @@ class Folder:
 class SequencingLock:
     """The lock of the process that sequences a data folder. It ends with the process, however that ends."""
 
-    def __init__(self, folder: Folder, holder: str = "server", name: str = "sequencing.lock") -> None:
+    def __init__(self, folder: FolderFiles, holder: str = "server", name: str = "sequencing.lock") -> None:
         """`holder` is what the process is called in messages, `name` the lock's file."""
         self._folder = folder
         self._lock = FileLock(folder.path / name)
@@ -304,15 +304,15 @@ class SequencingLock:
         self.release()
 
 
-def require_folder(settings: Settings) -> Folder:
+def require_folder(settings: Settings) -> FolderFiles:
     """Return the data folder of the settings. Raises Unavailable if it has no log."""
     if not (settings.data / "mnemolog.db").is_file():
         message = f"there is no mnemolog.db in {settings.data}; name the data folder with --data"
         raise Unavailable(message)
-    return Folder(settings.data)
+    return FolderFiles(settings.data)
 
 
-def check_clock(folder: Folder) -> None:
+def check_clock(folder: FolderFiles) -> None:
     """Check the clock against the newest entry of the log, and log a warning if they do not match.
 
     Raises Unavailable if the clock is certainly wrong, Corrupt if that entry cannot be read.

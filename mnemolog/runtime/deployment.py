@@ -20,9 +20,9 @@ def deployment(settings: Settings) -> Deployment:
         from mnemolog.runtime.distributed.deployment import KafkaDeployment
 
         return KafkaDeployment(settings)
-    from mnemolog.runtime.embedded.deployment import DataFolder
+    from mnemolog.runtime.embedded.deployment import FolderDeployment
 
-    return DataFolder(settings)
+    return FolderDeployment(settings)
 
 
 def serve(settings: Settings) -> int:

@@ -15,7 +15,7 @@ from mnemolog.gateway.call import Gateway, RenderMetrics
 from mnemolog.runtime.bootstrap import Backend
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.console.links import Links
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.tenants import choose_tenant
 from mnemolog.runtime.http_server import gateway_settings
 from mnemolog.runtime.oidc_keys import issuer
@@ -43,7 +43,7 @@ def build_app(  # noqa: PLR0913 -- what only a server has
     partitions = backend.deployment.partitions
     http = gateway_settings(settings, token_key)
     if settings.no_auth and settings.runtime == "embedded":
-        http = replace(http, no_auth_tenant=choose_tenant(Folder(settings.data)))
+        http = replace(http, no_auth_tenant=choose_tenant(FolderFiles(settings.data)))
     server = ServerPorts(
         commands=commands,
         changes=LogChanges(backend.deployment.log, store, partitions),

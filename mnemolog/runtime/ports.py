@@ -15,7 +15,7 @@ from mnemolog.domain.ports.storage import Log, Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.retention.remains import NotPurged, Remainder
+from mnemolog.runtime.retention.unpurged import NotPurged, Remainder
 from mnemolog.service.backlog import Inbox
 
 

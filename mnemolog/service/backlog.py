@@ -14,10 +14,10 @@ from typing import Protocol
 from mnemolog.domain.aggregates.person import Backlog, Extent
 from mnemolog.domain.ports.storage import Row
 from mnemolog.domain.values.records import Position
-from mnemolog.projections.people import Note
+from mnemolog.projections.people import HoldOrErasure
 from mnemolog.projections.person_records import RecordFinder, Records, Wanted
 from mnemolog.service.context import Context
-from mnemolog.service.edge import Edges
+from mnemolog.service.erasure_edge import Edges
 
 _OWNERS_AT_ONCE = 100
 
@@ -56,11 +56,11 @@ class Backlogs:
         ends = await self._inbox.read_backlog() if self._inbox else []
         return Backlog(ends=ends, **names) if ends else None
 
-    async def is_waiting(self, note: Note) -> bool:
+    async def is_waiting(self, note: HoldOrErasure) -> bool:
         """Tell whether a note has a backlog that is not forwarded yet."""
         return bool(note.backlog and self._inbox and not await self._inbox.is_forwarded(note.backlog["ends"]))
 
-    async def has_arrived(self, ctx: Context, note: Note) -> bool:
+    async def has_arrived(self, ctx: Context, note: HoldOrErasure) -> bool:
         """Tell whether the views show all of a note's backlog."""
         if note.backlog is None or self._inbox is None:
             return True
@@ -69,7 +69,7 @@ class Backlogs:
         edge = await self._edges.take(self._inbox.command_ends)
         return not (await self._edges.wait_briefly(edge) and await self._edges.wait(ctx, edge))
 
-    async def find_records(self, note: Note) -> AsyncIterator[Records]:
+    async def find_records(self, note: HoldOrErasure) -> AsyncIterator[Records]:
         """Yield the records that a note's backlog has made, in parts."""
         if note.backlog is None or note.extent is None or self._inbox is None:
             return
@@ -98,7 +98,7 @@ class Backlogs:
             ):
                 yield records
 
-    async def _scan(self, note: Note, backlog: Backlog, wanted: Wanted) -> AsyncIterator[Records]:
+    async def _scan(self, note: HoldOrErasure, backlog: Backlog, wanted: Wanted) -> AsyncIterator[Records]:
         if backlog.user is not None:
             yield await self._finder.find_person(note.tenant, backlog.user, wanted)
         else:

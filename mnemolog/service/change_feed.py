@@ -32,7 +32,7 @@ from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 from mnemolog.service.newest_first import (
-    AtOffset,
+    LoggedItem,
     cursor,
     find_page_start,
     newest_first,
@@ -138,7 +138,7 @@ class LogChanges:
 
     async def _select_readable(
         self, partition: int, records: Sequence[FactRecord], wanted: ChangeFilter, *, erasures: bool = False
-    ) -> Sequence[AtOffset[_FoundChange]]:
+    ) -> Sequence[LoggedItem[_FoundChange]]:
         """Return the wanted changes among these records, in order, with the content that can still be read.
 
         With `erasures`, erasures are always included.
@@ -155,7 +155,7 @@ class LogChanges:
         for fact, owner in zip(facts, owners, strict=True):
             one = _FoundChange(entries.get((fact.stream, fact.version)) or _make_erased_entry(fact), owner or _NOBODY)
             if one.fits(wanted) or (erasures and one.entry.took):
-                found.append(AtOffset(fact.offset, fact.time, one))
+                found.append(LoggedItem(fact.offset, fact.time, one))
         return found
 
     # ---- inside ------------------------------------------------------------------------------------------------------

@@ -12,9 +12,9 @@ from mnemolog.domain.values.ids import parse_id, partition_of, slot_in
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import SECOND, to_text
-from mnemolog.projections.owned import Source, merge_pages
-from mnemolog.projections.people import Note
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.owner_paging import Source, merge_pages
+from mnemolog.projections.people import HoldOrErasure
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.views import keys
 from mnemolog.service.audit_models import ErasureProgress, Waiting
 from mnemolog.service.person_erasure import ErasablePeople
@@ -34,7 +34,7 @@ class ErasureRecords:
     async def count_hidden(self, tenant: str, rules: Rules) -> list[Waiting]:
         """Return the number and age of what is hidden but not erased, by kind."""
         times: dict[str, list[int]] = defaultdict(list)
-        for hidden in await StoreDue(self._store, self._partitions).hidden_of(tenant):
+        for hidden in await StoreRetentionIndex(self._store, self._partitions).hidden_of(tenant):
             times[hidden.kind].append(hidden.since)
         return [
             Waiting(
@@ -98,7 +98,7 @@ def _describe_closed(row: Row, state: str = "erased", **details: Any) -> Erasure
     return ErasureProgress(**fields, time=to_text(row["time"]), state=state, **details)
 
 
-def _describe_open(note: Note, **details: Any) -> ErasureProgress:
+def _describe_open(note: HoldOrErasure, **details: Any) -> ErasureProgress:
     time = to_text(note.created)
     return ErasureProgress(
         id=note.id, kind="person", time=time, actor=note.actor, things=len(note.things), state="hiding", **details

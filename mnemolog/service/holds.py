@@ -9,7 +9,7 @@ from mnemolog.domain.aggregates.person import ClosePerson, HoldOf, HoldPerson, P
 from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.ids import slot_of
-from mnemolog.projections.people import Note, StorePeople
+from mnemolog.projections.people import HoldOrErasure, StorePeople
 from mnemolog.projections.person_records import RecordFinder, Records
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context, Principal
@@ -25,7 +25,7 @@ class Holds:
         self._people = StorePeople(store, partitions)
         self._finder = RecordFinder(store, partitions)
 
-    async def find(self, tenant: str | None = None, user: str | None = None) -> Sequence[Note]:
+    async def find(self, tenant: str | None = None, user: str | None = None) -> Sequence[HoldOrErasure]:
         """Return the holds of all tenants, of one, or of a person."""
         return [note for note in await self._people.notes(tenant, user) if note.what == "hold"]
 

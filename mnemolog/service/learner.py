@@ -24,8 +24,8 @@ from mnemolog.domain.values.outcomes import Landed, Reason, Rejected
 from mnemolog.domain.values.schema import dump_given, nonempty
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import to_text
-from mnemolog.extraction.model import ATTEMPTS, INTERRUPTIONS, InvalidAnswer, Meter, ModelUnavailable, Reader
-from mnemolog.extraction.pieces import Line
+from mnemolog.extraction.model import ATTEMPTS, INTERRUPTIONS, InvalidAnswer, Meter, ModelReader, ModelUnavailable
+from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.extraction.reading import ExtractedSentence, PieceReader, Reading, normalize
 from mnemolog.projections.provenance import Provenance
 from mnemolog.service.bus import CommandBus
@@ -89,7 +89,7 @@ class Learner:
     `is_upgrading` tells whether an earlier release may still read the log.
     """
 
-    reader: Reader
+    reader: ModelReader
     budget: TokenBudget
     bus: CommandBus
     queries: Queries
@@ -117,7 +117,9 @@ class Learner:
             )
             raise ServiceError(Failure.AWAY, detail, retry_after=_REST_SECONDS)
 
-    async def read(self, tenant: str, lines: Sequence[Line], task: Task, progress: Progress, meter: Meter) -> Reading:
+    async def read(
+        self, tenant: str, lines: Sequence[TranscriptLine], task: Task, progress: Progress, meter: Meter
+    ) -> Reading:
         """Have the model read some lines, unless that is paid for already.
 
         Raises ModelUnavailable if they are to be tried again, and ServiceError if the tenant's tokens are spent.

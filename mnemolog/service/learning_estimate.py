@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from mnemolog.extraction.comparing import make_comparison
 from mnemolog.extraction.model import Prompt
-from mnemolog.extraction.pieces import Line
+from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.extraction.reading import make_prompt
 from mnemolog.service.stored_memories import NEAREST
 
@@ -16,7 +16,7 @@ _SENTENCES_PER_PIECE = 5
 _SENTENCE_TOKENS = 20
 
 
-def estimate_tokens(lines: Sequence[Line], instructions: str, *, compares: bool) -> int:
+def estimate_tokens(lines: Sequence[TranscriptLine], instructions: str, *, compares: bool) -> int:
     """Return the tokens for reading some lines; if the model `compares`, also those for that."""
     sentences = min(_SENTENCES_PER_PIECE, sum(line.by == "user" for line in lines))
     if not sentences:  # the model is not asked

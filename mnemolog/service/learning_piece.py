@@ -9,7 +9,7 @@ from mnemolog.domain.aggregates.message import SPOKEN_ROLES, Conversation
 from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd, Queries
 from mnemolog.domain.speech import extract_speech
-from mnemolog.extraction.pieces import Line, format_date, pack, split_line
+from mnemolog.extraction.pieces import TranscriptLine, format_date, pack, split_line
 
 _CONTEXT_SHARE = 8
 """An earlier message takes at most this part of a piece."""
@@ -48,13 +48,15 @@ class MessagePiece:
         """Return the message of a line that is not an earlier one."""
         return self.rows[number - len(self.context)]
 
-    def list_parts(self) -> list[list[Line]]:
+    def list_parts(self) -> list[list[TranscriptLine]]:
         """Return the lines of each request. There are several only if one message is longer than a piece."""
         lines = [_make_line(row, number) for number, row in enumerate(self.rows, len(self.context))]
-        parts = list(pack((part for line in lines for part in split_line(line, self.size)), self.size, Line.measure))
+        parts = list(
+            pack((part for line in lines for part in split_line(line, self.size)), self.size, TranscriptLine.measure)
+        )
         return [[*self._list_earlier(), *part] if nth == 0 else part for nth, part in enumerate(parts)]
 
-    def _list_earlier(self) -> list[Line]:
+    def _list_earlier(self) -> list[TranscriptLine]:
         """Of a long earlier message only the end is shown, where a question usually is."""
         size = self.size // _CONTEXT_SHARE
         lines = [_make_line(row, number)._replace(earlier=True) for number, row in enumerate(self.context)]
@@ -111,6 +113,6 @@ async def _list_spoken(
         after = PageEnd(page[-1]["created"], page[-1]["id"])
 
 
-def _make_line(row: MessageRow, number: int) -> Line:
+def _make_line(row: MessageRow, number: int) -> TranscriptLine:
     date = format_date(get_time_said(row)) if row["role"] == "USER" else None
-    return Line(number, row["role"].lower(), extract_speech(row), row.get("name"), date)
+    return TranscriptLine(number, row["role"].lower(), extract_speech(row), row.get("name"), date)

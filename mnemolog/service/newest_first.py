@@ -24,7 +24,7 @@ _CURSOR = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})*")
 _T = TypeVar("_T")
 
 
-class AtOffset(NamedTuple, Generic[_T]):
+class LoggedItem(NamedTuple, Generic[_T]):
     """An item made from a record, with the record's offset and time (µs)."""
 
     offset: int
@@ -32,7 +32,7 @@ class AtOffset(NamedTuple, Generic[_T]):
     item: _T
 
 
-Take = Callable[[int, Sequence[FactRecord]], Awaitable[Sequence[AtOffset[_T]]]]
+Take = Callable[[int, Sequence[FactRecord]], Awaitable[Sequence[LoggedItem[_T]]]]
 """Returns the wanted items among a partition's records, in order."""
 
 
@@ -66,11 +66,11 @@ def find_page_start(ends: Sequence[int], before: str | None) -> list[int]:
 
 async def newest_first(
     log: Facts, store: Store, tenant: str, places: Sequence[int], limit: int, take: Take[_T]
-) -> tuple[list[AtOffset[_T]], list[int]]:
+) -> tuple[list[LoggedItem[_T]], list[int]]:
     """Return the newest items before these places, and the places where the next page begins."""
     first = limit // len(places) + 1
     parts = [_ReverseReader(log, store, tenant, partition, at, take, first) for partition, at in enumerate(places)]
-    found: list[AtOffset[_T]] = []
+    found: list[LoggedItem[_T]] = []
     while len(found) < limit:
         while (unknown := [part for part in parts if part.unknown]) and sum(
             part.looked for part in parts
@@ -99,7 +99,7 @@ class _ReverseReader(Generic[_T]):
         self._list = fact_lists.of_tenant(tenant)
         self._size = size
         self.looked = 0
-        self.found: deque[AtOffset[_T]] = deque()
+        self.found: deque[LoggedItem[_T]] = deque()
 
     @property
     def unknown(self) -> bool:

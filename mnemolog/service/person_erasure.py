@@ -36,12 +36,12 @@ from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
 from mnemolog.domain.values.schema import Command, dump_given, nonempty
 from mnemolog.domain.values.streams import kind_of, own_id
-from mnemolog.projections.people import Note, StorePeople
+from mnemolog.projections.people import HoldOrErasure, StorePeople
 from mnemolog.projections.person_records import EventRef, RecordFinder, Records, before_edge
 from mnemolog.service.backlog import Backlogs, Inbox
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context, Principal
-from mnemolog.service.edge import CommandEnds, Edges
+from mnemolog.service.erasure_edge import CommandEnds, Edges
 from mnemolog.service.errors import Failure, ServiceError, rejection_error
 from mnemolog.service.holds import ACTOR, Holds, name_holders
 
@@ -158,7 +158,7 @@ class ErasablePeople:
             if (await self._hide_remains(ctx, note)).left:
                 self._blocked[note.id] = holds
 
-    async def explain_delay(self, note: Note) -> Literal["lag", "hold"] | None:
+    async def explain_delay(self, note: HoldOrErasure) -> Literal["lag", "hold"] | None:
         """Return what an open erasure waits for; None if it is at work, or about to be resumed."""
         if note.extent and await self.edges.find_lagging(note.extent["edge"]):
             return "lag"
@@ -208,7 +208,7 @@ class ErasablePeople:
         extent, backlog = pending
         return (await self.begin(Context(ctx.principal), NOBODY, extent, None, backlog))[0]
 
-    async def _hide_remains(self, ctx: Context, note: Note) -> Progress:
+    async def _hide_remains(self, ctx: Context, note: HoldOrErasure) -> Progress:
         """Hide what is left of a note's data, and close the note if that was all."""
         extent = Extent.model_validate(note.extent) if note.extent else None
         records = await self._find_records(note)
@@ -243,7 +243,7 @@ class ErasablePeople:
             left.owners = records.owners
         return left
 
-    async def _find_records(self, note: Note) -> Records:
+    async def _find_records(self, note: HoldOrErasure) -> Records:
         if note.what == "tenant":
             return Records()
         if note.extent is None:  # a note from an earlier version, or from a publisher, has only its time

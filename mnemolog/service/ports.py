@@ -16,10 +16,10 @@ from mnemolog.domain.ports.search import Search
 from mnemolog.domain.ports.usage import Action, Usage, UsageScope
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.provenance import Provenance
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import OPERATOR, Context
-from mnemolog.service.edge import CommandEnds
+from mnemolog.service.erasure_edge import CommandEnds
 from mnemolog.service.erasure_records import ErasureRecords
 from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.person_erasure import ErasablePeople
@@ -66,7 +66,7 @@ class Ports:
     entropy: Callable[[int], bytes]
     recorder: Recorder | None = None
     people: ErasablePeople
-    due: StoreDue
+    due: StoreRetentionIndex
     sweeps: Sweeps
     rules: Callable[[], Rules] = Rules
     server: ServerPorts = field(default_factory=ServerPorts)

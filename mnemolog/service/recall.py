@@ -15,7 +15,7 @@ from mnemolog.domain.ports.search import MessageAnswer, MessageQuestion, RankedM
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.speech import extract_speech, strip_machinery
 from mnemolog.domain.values.times import to_text
-from mnemolog.projections.recall.context import Block, Candidates, Line, pack_context
+from mnemolog.projections.recall.context import Block, Candidates, ContextLine, pack_context
 from mnemolog.projections.recall.memory_ranking import date_memory
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.wording import Turn, continue_request, may_continue
@@ -171,13 +171,13 @@ class Recall(UseCases):
         self.ports.record_usage(ctx, "search", found, agent=scope.agent, invoker=scope.invoker, query=query)
 
 
-def _make_memory_line(row: MemoryRow, score: float) -> Line:
-    return Line(row["id"], date_memory(row), row["created"], "memory", row["content"], score)
+def _make_memory_line(row: MemoryRow, score: float) -> ContextLine:
+    return ContextLine(row["id"], date_memory(row), row["created"], "memory", row["content"], score)
 
 
-def _make_message_line(hit: RankedMessage, corrections: Corrections) -> Line:
+def _make_message_line(hit: RankedMessage, corrections: Corrections) -> ContextLine:
     row = hit.message
-    return Line(
+    return ContextLine(
         row["id"],
         row.get("said", row["created"]),
         row["created"],
@@ -223,7 +223,7 @@ def _describe_memory(row: MemoryRow, text: str) -> ContextItem:
     )
 
 
-def _describe_message(row: MessageRow, line: Line) -> ContextItem:
+def _describe_message(row: MessageRow, line: ContextLine) -> ContextItem:
     return ContextItem(
         id=row["id"],
         version=1,

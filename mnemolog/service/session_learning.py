@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from mnemolog.domain.aggregates.maintenance import EXTRACTION, CompleteExtraction, ExtractedTarget
 from mnemolog.domain.aggregates.memory import DeleteMemory, Keyed, MemoryTarget, NewMemory, PutMemory
 from mnemolog.domain.ports.queries import EventFilter, EventRow, Filter, SessionRow, SpaceRow, get_version
-from mnemolog.domain.ports.retention import Due, DueExtraction
+from mnemolog.domain.ports.retention import DueExtraction, RetentionIndex
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.speech import strip_machinery
 from mnemolog.domain.values.conditions import parse
@@ -30,7 +30,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import to_text
 from mnemolog.extraction.backoff import Backoff
 from mnemolog.extraction.model import ModelUnavailable
-from mnemolog.extraction.pieces import Line, format_date, pack, split_line
+from mnemolog.extraction.pieces import TranscriptLine, format_date, pack, split_line
 from mnemolog.extraction.reading import ExtractedSentence, Reading, normalize
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import ServiceError
@@ -84,7 +84,7 @@ class _Session(NamedTuple):
 class SessionLearning:
     """Learns from the sessions that are due, one after another."""
 
-    def __init__(self, learner: Learner, due: Due) -> None:
+    def __init__(self, learner: Learner, due: RetentionIndex) -> None:
         self._learner = learner
         self._queries = learner.queries
         self._due = due
@@ -155,7 +155,7 @@ class SessionLearning:
         lines = {hash(part): part for event in events for part in split_line(_make_line(session, event), size)}
         tries.pieces = {piece: reading for piece, reading in tries.pieces.items() if piece <= lines.keys()}
         paid = set[int]().union(*tries.pieces)
-        for piece in pack((line for name, line in lines.items() if name not in paid), size, Line.measure):
+        for piece in pack((line for name, line in lines.items() if name not in paid), size, TranscriptLine.measure):
             async with self._learner.budget.open_meter(tenant) as meter:
                 reading = await self._learner.read(tenant, piece, task, tries.progress, meter)
             tries.pieces[frozenset(map(hash, piece))] = reading
@@ -225,9 +225,9 @@ class SessionLearning:
         return result
 
 
-def _make_line(session: _Session, event: EventRow) -> Line:
+def _make_line(session: _Session, event: EventRow) -> TranscriptLine:
     name = event["emitter"].get("id")
     by_user = event["emitter"]["type"] == "user" or name == session.scope.invoker
     text = strip_machinery(event["body"]["content"], by_assistant=not by_user)
     date = format_date(event["created"]) if by_user else None
-    return Line(event["sequence"], "user" if by_user else "assistant", text, name, date)
+    return TranscriptLine(event["sequence"], "user" if by_user else "assistant", text, name, date)

@@ -13,7 +13,7 @@ from mnemolog.domain.ports.search import Mode, Search, SearchQuestion
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.extraction.comparing import compare_sentences, count_fitting
-from mnemolog.extraction.model import Meter, Reader
+from mnemolog.extraction.model import Meter, ModelReader
 from mnemolog.extraction.reading import ExtractedSentence, normalize
 from mnemolog.projections.provenance import Provenance
 
@@ -53,7 +53,9 @@ class StoredMemories:
         """Return the memories with this text that learning cannot replace, such as those that a caller wrote."""
         return [row for row in await self._find_equal(text) if not _is_as_learned(row)]
 
-    async def link(self, sentences: Sequence[ExtractedSentence], reader: Reader | None, meter: Meter) -> list[Link]:
+    async def link(
+        self, sentences: Sequence[ExtractedSentence], reader: ModelReader | None, meter: Meter
+    ) -> list[Link]:
         """Return the link of each sentence of a piece; they come in the order of their lines.
 
         Without a `reader`, only equal texts are linked. Raises ModelUnavailable.
@@ -69,7 +71,7 @@ class StoredMemories:
         return [links.get(sentence.text, Link()) for sentence in sentences]
 
     async def _compare(
-        self, sentences: Sequence[ExtractedSentence], linked: Collection[str], reader: Reader, meter: Meter
+        self, sentences: Sequence[ExtractedSentence], linked: Collection[str], reader: ModelReader, meter: Meter
     ) -> dict[str, Link]:
         """Offer the model the sentences of earlier lines, the latest first, and then the stored memories."""
         offered: dict[str, Sequence[_Candidate]] = {}
@@ -101,7 +103,9 @@ class StoredMemories:
         members = await self.provenance.find_lineage(self.scope.tenant, current)
         return next((row["id"] for row in members if normalize(row["content"]) == normalize(text)), None)
 
-    async def _list_candidates(self, text: str, earlier: Sequence[_Candidate], reader: Reader) -> Sequence[_Candidate]:
+    async def _list_candidates(
+        self, text: str, earlier: Sequence[_Candidate], reader: ModelReader
+    ) -> Sequence[_Candidate]:
         """Add all learned memories if they fit the model's window, else the nearest; the nearest come first."""
 
         def keep_fitting(rows: Sequence[MemoryRow]) -> list[_Candidate]:

@@ -33,7 +33,7 @@ from mnemolog.projections.qdrant_index.client import (
     resolve_collection,
     translate_errors,
 )
-from mnemolog.projections.vectors.memory import check_vector, similarity_of
+from mnemolog.projections.vectors.in_memory import check_vector, similarity_of
 from mnemolog.projections.vectors.points import (
     OFFSET,
     OWNER,

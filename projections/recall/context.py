@@ -40,7 +40,7 @@ _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f]")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-class Line(NamedTuple):
+class ContextLine(NamedTuple):
     """A memory or a message. `time` is when it was said and `stored` when it arrived, in µs.
 
     `chat` tells the conversations of messages apart, and `name` their speakers. `corrections` are the ids and texts of
@@ -70,9 +70,9 @@ class Line(NamedTuple):
 class Candidates(NamedTuple):
     """What may enter a block, each kind best first."""
 
-    pinned: Sequence[Line] = ()
-    memories: Sequence[Line] = ()
-    messages: Sequence[Line] = ()
+    pinned: Sequence[ContextLine] = ()
+    memories: Sequence[ContextLine] = ()
+    messages: Sequence[ContextLine] = ()
 
 
 class Block(NamedTuple):
@@ -80,7 +80,7 @@ class Block(NamedTuple):
 
     text: str
     tokens: int
-    lines: list[Line]
+    lines: list[ContextLine]
     pinned_omitted: int
 
 
@@ -92,7 +92,7 @@ def pack_context(query: str, candidates: Candidates, budget: int, now: datetime)
     pinned, memories, messages = candidates
     longest = max(room // min(_LINE_SHARE, len(memories) + len(messages) or 1), _LINE_TOKENS)
 
-    def value(line: Line) -> float:
+    def value(line: ContextLine) -> float:
         size = min(len(line.text.encode()), longest * _TOKEN_BYTES)
         return line.score - WEIGHTS.cost * math.log(size + _LEAST_PASSAGE_BYTES)
 
@@ -127,7 +127,7 @@ class _Packer:
         self._zone = zone
         self._longest = longest
         self._least_cut = least_cut
-        self.lines: list[Line] = []
+        self.lines: list[ContextLine] = []
         self.sizes: dict[str, int] = {}
         self.tokens = 0
         self._measured: dict[tuple[str, str], int] = {}
@@ -135,7 +135,7 @@ class _Packer:
         self._texts: set[tuple[str, str]] = set()
         self._chats: set[Hashable] = set()
 
-    def fill(self, lines: Sequence[Line], most_tokens: int, most_given: int, *, whole: bool = False) -> None:
+    def fill(self, lines: Sequence[ContextLine], most_tokens: int, most_given: int, *, whole: bool = False) -> None:
         """Add those of the lines that fit, until the block has so many tokens, or so many ids for `given`."""
         for line in lines:
             opens_chat = line.chat is not None and line.chat not in self._chats
@@ -158,7 +158,7 @@ class _Packer:
                 self._texts |= {text, passage}
                 self._chats.add(line.chat)
 
-    def _fit(self, line: Line, room: int, *, whole: bool) -> tuple[Line, int] | None:
+    def _fit(self, line: ContextLine, room: int, *, whole: bool) -> tuple[ContextLine, int] | None:
         """Return a line within `room` tokens and its size. Short texts stay whole: half may say the opposite."""
         may_cut = not whole and len(line.text.encode()) > _UNCUT_BYTES
         if may_cut:
@@ -179,7 +179,7 @@ class _Packer:
             most_bytes = len(cut.text.encode()) * (room - bare) // (size - bare) * 9 // 10
         return None
 
-    def _measure(self, line: Line) -> int:
+    def _measure(self, line: ContextLine) -> int:
         if (key := (line.id, line.text)) not in self._measured:  # A memory may be tried twice.
             self._measured[key] = estimate_tokens(line.render(self._zone))
         return self._measured[key]
@@ -189,12 +189,12 @@ def _escape_corrections(text: str) -> str:
     return _CORRECTION_BRACKET.sub("&#91;", text)
 
 
-def _identify(line: Line) -> tuple[str, str]:
+def _identify(line: ContextLine) -> tuple[str, str]:
     """Return what equal lines have in common. What two named speakers say of themselves differs, in the same words."""
     return line.name, fold_text(_BRACKET.sub("&lt;", _escape_corrections(line.text)))
 
 
-def _make_headings(lines: Sequence[Line]) -> dict[str, str]:
+def _make_headings(lines: Sequence[ContextLine]) -> dict[str, str]:
     """Return a heading for each message with which another chat begins; none if there is only one chat."""
     numbers: dict[Hashable, int] = {}
     headings = {}

@@ -19,7 +19,7 @@ import numpy as np
 from mnemolog.domain.ports.storage import Point, Scope, VectorHit
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.ids import length_prefixed
-from mnemolog.projections.vectors.memory import check_vector
+from mnemolog.projections.vectors.in_memory import check_vector
 
 TENANT, OWNER, VERSION = "tenant", "owner", "version"
 PARTITION, OFFSET = "partition", "offset"

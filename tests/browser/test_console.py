@@ -14,7 +14,7 @@ import pytest
 from mnemolog.runtime.console.links import Links
 from tests.browser.chromium import Chromium, Tab
 from tests.browser.house import TENANT, House, last_tuesday, wrote
-from tests.web import served
+from tests.support.web import served
 
 pytestmark = pytest.mark.system
 NAME = "a/b?c#d%20\n<b>e</b>"

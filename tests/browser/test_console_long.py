@@ -13,7 +13,7 @@ import pytest
 from mnemolog.audit import verifier
 from tests.browser.chromium import Chromium, Tab
 from tests.browser.house import House, wrote
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 PEOPLE, EACH = 10_000, 10

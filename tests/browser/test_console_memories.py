@@ -12,7 +12,7 @@ import pytest
 from mnemolog import Memory
 from mnemolog.integrations.openai_agents import MnemologSession
 from tests.browser.house import House
-from tests.models import serving
+from tests.support.models import serving
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 MARKUP = "<img src=x>"

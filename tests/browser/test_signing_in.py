@@ -10,7 +10,7 @@ import pytest
 
 from tests.browser.chromium import Chromium
 from tests.browser.house import House, wrote
-from tests.issuers import AUDIENCE, CLIENT, SECRET, Issuer, issuing
+from tests.support.issuers import AUDIENCE, CLIENT, SECRET, Issuer, issuing
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 
 from mnemolog.domain.ports.storage import Point, Scope, VectorHit, Vectors
-from mnemolog.projections.edge_index.index import EdgeVectors
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 
 DIMENSION = 16
 MODEL = "test@1"

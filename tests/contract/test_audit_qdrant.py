@@ -22,9 +22,9 @@ from mnemolog.projections.qdrant_index.dump import QdrantDump
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.vectors.indexer import Indexer
 from mnemolog.projections.vectors.points import OWNER, TENANT, VERSION
-from tests import qdrants
 from tests.doubles.store import MemoryStore
-from tests.histories import Told
+from tests.support import qdrants
+from tests.support.histories import Told
 
 pytestmark = pytest.mark.contract
 

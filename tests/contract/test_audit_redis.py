@@ -16,8 +16,8 @@ from mnemolog.projections.projector import Projector, project
 from mnemolog.projections.redis_store import client
 from mnemolog.projections.redis_store.dump import RedisDump
 from mnemolog.projections.redis_store.packing import pack_row, unpack_fields
-from tests.histories import Told
-from tests.redis_stores import Corner, forged
+from tests.support.histories import Told
+from tests.support.redis_stores import Corner, forged
 
 pytestmark = pytest.mark.contract
 

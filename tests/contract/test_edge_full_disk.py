@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.edge_index import folder
+from mnemolog.projections.qdrant_edge_index import folder
 from tests.contract.points import apply, found, identifier, point, reopened
 from tests.contract.test_edge_scrub import scrubbed
 

@@ -11,9 +11,9 @@ import numpy as np
 import pytest
 import qdrant_edge as engine
 
-from mnemolog.projections.edge_index.index import EdgeVectors
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from tests.contract.points import apply, found, identifier, point, reopened, vector
-from tests.files import find_files
+from tests.support.files import find_files
 
 pytestmark = pytest.mark.contract
 

@@ -11,8 +11,8 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.learning_piece import is_unread
-from tests import models
-from tests.servers_redis import RedisServer
+from tests.support import models
+from tests.support.redis_servers import RedisServer
 from tests.unit.runtime.extraction.test_extracting import FACTS, Story
 
 pytestmark = pytest.mark.contract

@@ -15,8 +15,8 @@ from mnemolog.domain.values.view_ops import Drop, Put
 from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.files import RedisFiles
 from mnemolog.projections.redis_store.store import RedisStore
-from tests.files import find_files
-from tests.servers_redis import RedisServer
+from tests.support.files import find_files
+from tests.support.redis_servers import RedisServer
 
 pytestmark = pytest.mark.contract
 SECRET = "a-text-that-is-to-be-forgotten"

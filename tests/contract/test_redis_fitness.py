@@ -14,7 +14,7 @@ from mnemolog.domain.values.view_ops import Put, Rank
 from mnemolog.projections.redis_store import fitness
 from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.store import RedisStore
-from tests.servers_redis import RedisServer
+from tests.support.redis_servers import RedisServer
 
 pytestmark = pytest.mark.contract
 ONE = Checkpoint(1, Position(0, 1))

@@ -13,8 +13,8 @@ from mnemolog.projections.redis_store import store
 from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.projections.redis_store.earlier_releases import ABANDONED_SECONDS, AbandonedViews, EarlierViews
 from mnemolog.projections.redis_store.store import RedisStore
-from tests.servers_redis import RedisServer, free_port
-from tests.waiting import until
+from tests.support.redis_servers import RedisServer, free_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.contract
 SECRET = [Put("ann", {"text": "has a fever"})]

@@ -11,7 +11,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.projections.redis_store.versions import hold_lease
 from tests.contract.test_store import story
-from tests.redis_stores import Corner
+from tests.support.redis_stores import Corner
 
 pytestmark = pytest.mark.contract
 

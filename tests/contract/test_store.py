@@ -28,9 +28,9 @@ from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.workers.log.sqlite import connect
 from tests.doubles.store import MemoryStore
-from tests.effort import scale_examples
-from tests.redis_stores import PassingRedisStore
-from tests.servers_redis import shared_cluster
+from tests.support.effort import scale_examples
+from tests.support.redis_servers import shared_cluster
+from tests.support.redis_stores import PassingRedisStore
 
 pytestmark = pytest.mark.contract
 

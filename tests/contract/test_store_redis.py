@@ -23,14 +23,14 @@ from mnemolog.projections.redis_store import versions
 from mnemolog.projections.redis_store.client import Link, RedisCommand, RedisTransport, connect
 from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
 from mnemolog.projections.redis_store.store import RedisStore
-from tests import wishes
 from tests.contract.test_store import at, story, write
 from tests.doubles.store import MemoryStore
-from tests.effort import scale_examples
-from tests.histories import Told
-from tests.redis_stores import Corner
-from tests.servers_redis import RedisServer, free_port
 from tests.simulation.clients import TENANTS
+from tests.support import wishes
+from tests.support.effort import scale_examples
+from tests.support.histories import Told
+from tests.support.redis_servers import RedisServer, free_port
+from tests.support.redis_stores import Corner
 from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.contract

@@ -21,13 +21,13 @@ import qdrant_edge as engine
 
 from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.edge_index.folder import SHARD
-from mnemolog.projections.edge_index.index import EdgeVectors
-from mnemolog.projections.vectors.memory import MemoryVectors
+from mnemolog.projections.qdrant_edge_index.folder import SHARD
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.points import ModelMismatchError
-from tests import qdrants
 from tests.contract.points import DIMENSION, MODEL, SCOPE, apply, found, identifier, point, reopened, search, vector
-from tests.files import read_files
+from tests.support import qdrants
+from tests.support.files import read_files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -45,7 +45,7 @@ def vectors(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Vectors]
     made: Vectors
     match request.param:
         case "memory":
-            made = MemoryVectors(DIMENSION)
+            made = InMemoryVectors(DIMENSION)
         case "edge":
             made = reopened(tmp_path)
         case _:

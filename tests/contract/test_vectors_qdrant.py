@@ -20,11 +20,11 @@ from mnemolog.projections.qdrant_index.client import Collection, CollectionMissi
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.qdrant_index.recall import measure_recalls
 from mnemolog.projections.vectors.points import ModelMismatchError
-from tests import qdrants
 from tests.contract.points import DIMENSION, MODEL, SCOPE, identifier, point, vector
-from tests.servers_redis import free_port
+from tests.support import qdrants
+from tests.support.redis_servers import free_port
+from tests.support.web import served
 from tests.system.sequencers import story
-from tests.web import served
 
 pytestmark = pytest.mark.contract
 

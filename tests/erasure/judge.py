@@ -6,7 +6,7 @@ from contextlib import closing
 import redis
 from kafka import KafkaConsumer, TopicPartition
 
-from tests.files import read_files
+from tests.support.files import read_files
 
 RECEIPT_PLACES = {"memory.facts": "log", "memory.commands": "commands", "memory.inbox": "inbox"}
 

@@ -10,7 +10,7 @@ from mnemolog.service.context import Context, Principal
 from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.service.ports import Ports
 from mnemolog.service.services import Services
-from tests.given import NOON
+from tests.support.given import NOON
 from tests.unit.gateway.fakes import EmptyPast
 
 

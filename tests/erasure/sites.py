@@ -14,13 +14,13 @@ from kafka import KafkaProducer
 
 from mnemolog import Memory
 from mnemolog.domain.codec import encode_command
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.operator import envelope_of
 from mnemolog.runtime.process.server_process import ServerProcess
 from tests.erasure import judge
 from tests.killing.processes import Deployment, Node
-from tests.servers_redis import RedisServer
-from tests.waiting import until
+from tests.support.redis_servers import RedisServer
+from tests.support.waiting import until
 
 TENANT = "local"
 _FORGET = """
@@ -84,7 +84,7 @@ class FolderSite:
 
     def publish(self, *commands):
         """Append commands, and wait for no sequencer."""
-        log = Folder(self.data).log()
+        log = FolderFiles(self.data).log()
         asyncio.run(log.append(0, [encode_command(envelope_of(TENANT, command)) for command in commands]))
         asyncio.run(log.close())
 

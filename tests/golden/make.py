@@ -28,8 +28,8 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import to_text
 from mnemolog.workers.sequencer.state import State
-from tests import wishes
 from tests.doubles.snapshot import MemorySnapshot
+from tests.support import wishes
 
 HERE = Path(__file__).parent
 START = 1_795_000_000_123_456

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from mnemolog.domain.codec import encode_command
 from mnemolog.workers.log.sqlite import SqliteLog
-from tests import wishes
+from tests.support import wishes
 from tests.system.sequencers import envelope
 from tests.unit.audit import scenes
 

@@ -13,11 +13,11 @@ import time
 from pathlib import Path
 
 from deploy.stack.kafka import Broker
-from tests import qdrants
-from tests.brokers import Kafka
 from tests.killing.matrix import ACTS, NEEDS_QDRANT, strike
 from tests.killing.processes import Deployment
-from tests.servers_redis import RedisServer
+from tests.support import qdrants
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import RedisServer
 
 _ROLES = ("router", "sequencer", "projector")
 

@@ -28,8 +28,8 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.topics import INBOX
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests import wishes
-from tests.publishing import inbox_event
+from tests.support import wishes
+from tests.support.publishing import inbox_event
 
 TENANT = "agents"
 _PATIENCE = 120.0

@@ -16,9 +16,9 @@ import httpx
 from deploy.stack.kafka import free_port
 from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.brokers import Kafka
-from tests.qdrants import QdrantServer
-from tests.servers_redis import RedisServer
+from tests.support.brokers import Kafka
+from tests.support.qdrants import QdrantServer
+from tests.support.redis_servers import RedisServer
 
 PATIENCE = 90.0
 METRICS_TOKEN = "figures"

@@ -19,7 +19,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 from tests.doubles.store import MemoryStore
 from tests.killing.load import Load
 from tests.killing.processes import Deployment
-from tests.qdrants import versions
+from tests.support.qdrants import versions
 from tests.system.sequencers import everything
 
 _PATIENCE = 60.0

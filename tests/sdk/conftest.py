@@ -19,9 +19,9 @@ from datarobot.models.memory import MemorySpace, Session
 from datarobot.rest import RESTClientObject
 from sap_cloud_sdk.agent_memory import AccessStrategy, AgentMemoryClient, AgentMemoryConfig, create_client
 
-from tests import models, qdrants, servers_redis
 from tests.sdk.servers import Credentials, Distributed, Embedded, Runtime, Server
 from tests.sdk.wire import Clients, Connect, Http, bearer, disconnect, known, token_of
+from tests.support import models, qdrants, redis_servers
 
 WHOLE = "MNEMOLOG_TEST_SECURED"
 """Set, the whole suite runs on secured servers as well."""
@@ -72,7 +72,7 @@ def runtime(
         yield Distributed(base, exported_models, both.kafka, both.redis)
         return
     kafka = request.getfixturevalue("kafka")  # skips where there is none, so before anything is started
-    redis = servers_redis.RedisServer()
+    redis = redis_servers.RedisServer()
     yield Distributed(base, exported_models, kafka, {"redis": redis.url, "qdrant": qdrants.named()})
     redis.remove()
 

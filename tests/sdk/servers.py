@@ -21,10 +21,10 @@ import pytest
 
 from mnemolog.cli.main import main
 from mnemolog.runtime.process.server_process import ServerProcess
-from tests.brokers import Kafka
-from tests.effort import scale_examples
 from tests.sdk.front import front
-from tests.waiting import until
+from tests.support.brokers import Kafka
+from tests.support.effort import scale_examples
+from tests.support.waiting import until
 
 _PARTITIONS = 4
 

@@ -13,8 +13,8 @@ from starlette.background import BackgroundTask
 
 from mnemolog.cli.main import main
 from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, NotAllowed, NotFound
-from tests.examples import read_programs, run_program
 from tests.sdk.wire import Http, bearer
+from tests.support.examples import read_programs, run_program
 
 pytestmark = pytest.mark.sdk
 

@@ -6,7 +6,7 @@ import pytest
 
 from mnemolog.client import Memory
 from tests.sdk.wire import Http, bearer
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk
 

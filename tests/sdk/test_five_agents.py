@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog.runtime.process.server_process import ServerProcess
-from tests.examples import run_example
+from tests.support.examples import run_example
 
 for framework in ("agents", "anthropic", "google.adk", "langgraph.store.base", "strands"):
     pytest.importorskip(framework, reason="pip install '.[anthropic,google-adk,langgraph,openai-agents,strands]'")

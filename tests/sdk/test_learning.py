@@ -9,7 +9,7 @@ import pytest
 from mnemolog.cli.main import main
 from mnemolog.client import AsyncMemory, Conflict, Memory, NotFound
 from tests.sdk.wire import Http, bearer
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk
 CITIES = ("Berlin", "Lisbon", "Rome")

@@ -14,10 +14,10 @@ from mnemolog.audit.proof.signed_heads import HeadKey
 from mnemolog.cli.main import main
 from mnemolog.client import Unavailable
 from mnemolog.runtime.process.server_process import ServerProcess
-from tests import models
-from tests.files import read_files
 from tests.sdk import servers
-from tests.waiting import until
+from tests.support import models
+from tests.support.files import read_files
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.sdk, pytest.mark.slow]
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from mnemolog.client import Conflict, Invalid, Memory, NotAllowed, NotFound
-from tests.remembering import Remembers, opened
 from tests.sdk.servers import Server
+from tests.support.memory_stories import Remembers, opened
 
 pytestmark = pytest.mark.sdk
 README = Path(__file__).parents[2] / "README.md"

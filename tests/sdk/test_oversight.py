@@ -13,7 +13,7 @@ import pytest
 from mnemolog.audit import verifier
 from tests.sdk.servers import Server
 from tests.sdk.wire import Http, bearer
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk
 BURST = 300

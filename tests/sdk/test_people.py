@@ -8,7 +8,7 @@ import pytest
 
 from tests.sdk.servers import Server
 from tests.sdk.wire import Http, bearer
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk
 

@@ -23,8 +23,8 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.domain.values.times import to_text
 from mnemolog.workers.retention.eraser import ACTOR
-from tests import wishes
 from tests.simulation import learning
+from tests.support import wishes
 
 TENANTS = ("acme", "acme/client", "bolt")
 NOBODY = "01990000-0000-8000-8000-000000000000"

@@ -11,13 +11,13 @@ from unittest.mock import patch
 from mnemolog.domain.aggregates.memory import Keyed, NewMemory, PutMemory
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.service import edge
+from mnemolog.service import erasure_edge
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.people_models import PersonRef
-from tests import wishes
 from tests.erasure.services import make_context, make_services
 from tests.simulation.faults import Crash
 from tests.simulation.world import World
+from tests.support import wishes
 
 PEOPLE = ("ann", "bob")
 
@@ -35,7 +35,7 @@ class ForgettingWorld(World):
         self.faulty = True
 
     async def live(self, moments):
-        with self.small(), patch.object(edge, "PAUSES", ()):
+        with self.small(), patch.object(erasure_edge, "PAUSES", ()):
             for _ in range(moments):
                 with suppress(Crash, ServiceError):
                     await self.dice.choices([self.stir, self.forget, self.services.ports.people.resume], [8, 2, 1])[0]()

@@ -16,7 +16,7 @@ from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.outcomes import Outcome
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.workers.retention.sweeper import CATEGORIES, Retention, cutoff_of
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ class Keeper:
         self._immortal = True
         for _ in range(_ROUNDS):
             worker = Retention(
-                StoreDue(world.store, world.partitions), self._propose, world.rules, world.dice.randbytes
+                StoreRetentionIndex(world.store, world.partitions), self._propose, world.rules, world.dice.randbytes
             )
             done = [await worker.sweep(world.now), await worker.tick(world.now)]
             for partition in range(world.partitions):
@@ -63,7 +63,7 @@ class Keeper:
     async def left(self) -> list[str]:
         """Return what is due and still there, in words."""
         world = self._world
-        due = StoreDue(world.store, world.partitions)
+        due = StoreRetentionIndex(world.store, world.partitions)
         found = []
         for policy in await due.policies():
             for category in CATEGORIES:
@@ -78,7 +78,9 @@ class Keeper:
 
     def _worker(self) -> Retention:
         world = self._world
-        return Retention(StoreDue(world.store, world.partitions), self._propose, world.rules, world.dice.randbytes)
+        return Retention(
+            StoreRetentionIndex(world.store, world.partitions), self._propose, world.rules, world.dice.randbytes
+        )
 
     async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         """Publish, have decided and projected, and hear of it; or die on the way."""

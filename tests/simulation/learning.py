@@ -7,9 +7,9 @@ from mnemolog.domain.aggregates.memory import MemoryAdded
 from mnemolog.domain.aggregates.message import MessageAdded, MessageRead, message_of
 from mnemolog.domain.ports.queries import is_edited
 from mnemolog.domain.values.times import to_text
-from tests import wishes
-from tests.given import NOON
 from tests.simulation import invariants
+from tests.support import wishes
+from tests.support.given import NOON
 
 TENANT = "acme"
 """One tenant and owner, or memories would seldom replace one another."""

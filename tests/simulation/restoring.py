@@ -18,15 +18,15 @@ from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.deployment import AuditLog
 from mnemolog.runtime.retention.erasure_list import apply
-from mnemolog.service import edge
+from mnemolog.service import erasure_edge
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.people_models import NewHold, PersonRef
-from tests import wishes
 from tests.erasure.services import make_context, make_services
 from tests.simulation import invariants
 from tests.simulation.faults import Crash
 from tests.simulation.judge import QUESTIONS
 from tests.simulation.world import World
+from tests.support import wishes
 
 PEOPLE = ("ann", "bob", "u1", "u2")
 
@@ -40,7 +40,7 @@ class RestoringWorld(World):
 
     async def live(self, moments):
         actions = [self.stir, self.write, self.undo, self.retire, self.hold, self.release, self.forget, self.back_up]
-        with self.small(), patch.object(edge, "PAUSES", ()):
+        with self.small(), patch.object(erasure_edge, "PAUSES", ()):
             for _ in range(moments):
                 self.now += self.dice.choice([0, 1, 1_000, 1_000, 3 * DAY, -3 * DAY])
                 with suppress(ServiceError):

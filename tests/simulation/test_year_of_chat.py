@@ -3,8 +3,8 @@
 import pytest
 
 from mnemolog import Memory
-from tests import models
 from tests.simulation.year import Year
+from tests.support import models
 
 pytestmark = pytest.mark.simulation
 

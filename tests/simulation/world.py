@@ -30,8 +30,8 @@ from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors import indexer
+from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.indexer import Indexer
-from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.workers.log.sqlite import SqliteLog, connect
 from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.sequencer import loop
@@ -90,7 +90,7 @@ class World:
         if self.folder:
             file = self.folder / "m.db"
             self.store = SqliteStore(lambda: connect(file, durable=False))
-        self.vectors = MemoryVectors(EMBEDDER.dimension)
+        self.vectors = InMemoryVectors(EMBEDDER.dimension)
         self.nodes = [self._node(p) for p in range(self.partitions)]
         self.zombies: list[tuple[int, Node]] = []
         self.projectors = [self._projector(p) for p in range(self.partitions)]

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.servers_redis import RedisServer
+from tests.support.redis_servers import RedisServer
 
 
 @pytest.fixture

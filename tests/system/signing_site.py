@@ -13,12 +13,12 @@ from mnemolog.domain.values.records import FactRecord
 from mnemolog.producers import Publisher
 from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.workers.log.kafka import KafkaLog
-from tests.brokers import Kafka
 from tests.killing.processes import PATIENCE, Deployment, Node
-from tests.servers_redis import RedisServer
-from tests.signing import AUTHORITY
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import RedisServer
+from tests.support.signing import AUTHORITY
+from tests.support.waiting import until
 from tests.system.sequencers import everything
-from tests.waiting import until
 
 SIGNED = {"signed_tenants": "acme", "authorities": AUTHORITY.public, "authority_key": (b"a" * 32).hex()}
 

@@ -8,8 +8,8 @@ import sys
 
 import httpx
 
-from tests.servers_redis import free_port
-from tests.waiting import until
+from tests.support.redis_servers import free_port
+from tests.support.waiting import until
 
 
 class Process:

@@ -28,11 +28,11 @@ from mnemolog.projections.redis_store import client as redis_wire
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.brokers import Kafka
-from tests.redis_stores import forged
-from tests.servers_redis import shared_redis
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import shared_redis
+from tests.support.redis_stores import forged
+from tests.support.wishes import add_memory, add_message, delete_memory
 from tests.system.sequencers import Sequencers
-from tests.wishes import add_memory, add_message, delete_memory
 
 pytestmark = pytest.mark.system
 

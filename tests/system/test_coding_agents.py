@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sandbox import PATIENCE, Sandbox
+from tests.support.sandbox import PATIENCE, Sandbox
 
 PROGRAMS = {"claude-code": os.environ.get("TEST_CLAUDE_CODE"), "codex": os.environ.get("TEST_CODEX")}
 KEY = "ghp_" + "a1B2" * 9

@@ -13,11 +13,11 @@ from mnemolog import Memory
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.runtime.process.server_process import run_json
 from mnemolog.workers.log.kafka_records import headers_of
-from tests.examples import run_example
+from tests.support.examples import run_example
+from tests.support.waiting import until
+from tests.support.wishes import add_memory
 from tests.system.gateways import Workers, gateway, surround
 from tests.unit.domain.test_sequencer import Partition
-from tests.waiting import until
-from tests.wishes import add_memory
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 AGENT = Path(__file__).parents[2] / "examples" / "faust_projection.py"

@@ -14,7 +14,7 @@ import httpx
 import pytest
 
 from mnemolog.runtime.process.server_process import ServerProcess
-from tests.files import find_files
+from tests.support.files import find_files
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 MANY = 2_500

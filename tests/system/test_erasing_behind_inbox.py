@@ -9,9 +9,9 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewPartitions
 
 from mnemolog.domain.values.topics import INBOX
-from tests.publishing import inbox_event
+from tests.support.publishing import inbox_event
+from tests.support.waiting import until
 from tests.system.stack import Stack
-from tests.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 PARTITION = 4

@@ -16,7 +16,7 @@ import pytest
 
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.runtime.process.server_process import ServerProcess
-from tests.files import find_files
+from tests.support.files import find_files
 
 pytestmark = pytest.mark.system
 TEXT = "the launch code of the red button is seventeen"

@@ -18,11 +18,11 @@ from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.recall.message_vectors import cut_for_model
 from mnemolog.runtime.operator import envelope_of
 from mnemolog.workers.inbox.offsets import wait_forwarded
-from tests import wishes
 from tests.erasure import judge
 from tests.erasure.sites import TENANT, FolderSite, KafkaSite, ServerSite
 from tests.killing.processes import Node
-from tests.waiting import until
+from tests.support import wishes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 WAYS = [(site, entry) for site in ("folder", "server", "kafka") for entry in ("client", "http", "cli")]

@@ -13,11 +13,11 @@ import httpx
 import pytest
 
 from mnemolog.runtime.process.server_process import ServerProcess
-from tests.brokers import Kafka
-from tests.files import find_files
 from tests.killing.processes import PATIENCE, Deployment, Node
-from tests.servers_redis import RedisServer
-from tests.waiting import until
+from tests.support.brokers import Kafka
+from tests.support.files import find_files
+from tests.support.redis_servers import RedisServer
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 TEXT = "the launch code of the red button is seventeen"

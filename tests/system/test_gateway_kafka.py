@@ -22,13 +22,13 @@ from mnemolog.runtime.distributed.connection import Connections
 from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.runtime.settings.loading import load
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests import wishes
-from tests.brokers import Kafka
-from tests.servers_redis import RedisServer
+from tests.support import wishes
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import RedisServer
+from tests.support.waiting import until
 from tests.system.gateways import Workers, gateway, surround
 from tests.system.reading import write
 from tests.system.sequencers import envelope, story
-from tests.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 

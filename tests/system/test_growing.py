@@ -14,12 +14,12 @@ from mnemolog.domain.aggregates.person import HoldOf, HoldPerson, PersonIn
 from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.brokers import Kafka
-from tests.servers_redis import shared_redis
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import shared_redis
+from tests.support.wishes import add_memory, delete_memory, retire_memory
 from tests.system.gateways import Workers
 from tests.system.sequencers import Sequencers
 from tests.system.test_audit_kafka import lived, projected, use
-from tests.wishes import add_memory, delete_memory, retire_memory
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 

@@ -12,7 +12,7 @@ from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests import wishes
+from tests.support import wishes
 from tests.system.sequencers import envelope, everything
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from mnemolog import Memory
-from tests.examples import read_programs
-from tests.sandbox import MNEMOLOG, PATIENCE, Sandbox, answer, prompt, read_context, start
-from tests.waiting import until
+from tests.support.examples import read_programs
+from tests.support.sandbox import MNEMOLOG, PATIENCE, Sandbox, answer, prompt, read_context, start
+from tests.support.waiting import until
 
 RULE = "Always deploy the shop with the script quokka.sh."
 QUESTION = "Which script do we use to deploy the shop?"

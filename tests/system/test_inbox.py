@@ -20,8 +20,8 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import forwarded_offsets, wait_forwarded
 from mnemolog.workers.inbox.router import Router, open_router
 from mnemolog.workers.log.kafka_records import headers_of
-from tests.publishing import inbox_event
-from tests.signing import ACTOR, AGENT, AUTHORITY, granted
+from tests.support.publishing import inbox_event
+from tests.support.signing import ACTOR, AGENT, AUTHORITY, granted
 from tests.system.sequencers import RULES, Sequencers, story
 
 pytestmark = pytest.mark.system

@@ -19,9 +19,9 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.projections.projector import Projector
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests import brokers, wishes
-from tests.brokers import Kafka
 from tests.doubles.store import MemoryStore
+from tests.support import brokers, wishes
+from tests.support.brokers import Kafka
 from tests.system.sequencers import Sequencers, envelope, story
 
 pytestmark = pytest.mark.system

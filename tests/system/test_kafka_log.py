@@ -36,11 +36,11 @@ from mnemolog.workers.log.kafka_records import headers_of
 from mnemolog.workers.log.sqlite import SqliteLog, connect
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
-from tests import wishes
-from tests.brokers import Kafka
 from tests.doubles.store import MemoryStore
+from tests.support import wishes
+from tests.support.brokers import Kafka
+from tests.support.waiting import until
 from tests.system.sequencers import RULES, Sequencers, envelope, everything, story
-from tests.waiting import until
 
 pytestmark = pytest.mark.system
 

@@ -28,10 +28,10 @@ from urllib.parse import quote, urlencode, urlsplit
 import pytest
 
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
-from tests.files import read_files
 from tests.simulation import invariants
+from tests.support.files import read_files
 
 pytestmark = pytest.mark.system
 
@@ -248,7 +248,7 @@ def check_folder(data: Path) -> None:
     """Expect of a stopped server's folder that its log is sound and its views are what the log says."""
 
     async def checked() -> None:
-        folder = Folder(data)
+        folder = FolderFiles(data)
         log = folder.log()
         store = SqliteStore(folder.connection)
         records = await invariants.read(log)

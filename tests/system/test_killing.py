@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests import qdrants
-from tests.brokers import Kafka
 from tests.killing.matrix import ACTS, NEEDS_QDRANT, strike
 from tests.killing.processes import Deployment
-from tests.servers_redis import RedisServer
+from tests.support import qdrants
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import RedisServer
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 RATE = 60

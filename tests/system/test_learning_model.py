@@ -13,7 +13,7 @@ import httpx2
 import pytest
 
 from mnemolog import Memory
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 CHAT = [

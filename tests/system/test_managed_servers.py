@@ -18,11 +18,11 @@ from deploy.stack.redis_program import redis_program
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport, connect
-from tests.certificates import Authority
-from tests.secured import USER
-from tests.servers_redis import free_port
+from tests.support.certificates import Authority
+from tests.support.redis_servers import free_port
+from tests.support.secured import USER
+from tests.support.waiting import until
 from tests.system.deciding import Deciding
-from tests.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 

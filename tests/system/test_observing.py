@@ -16,10 +16,10 @@ import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from mnemolog.runtime.process.server_process import ServerProcess
-from tests.brokers import Kafka
 from tests.killing.processes import Deployment
-from tests.servers_redis import RedisServer
-from tests.waiting import until
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import RedisServer
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 TRACE = "0af7651916cd43dd8448eb211c80319c"

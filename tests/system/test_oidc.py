@@ -10,7 +10,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from mnemolog.runtime.process.server_process import ServerProcess
-from tests.issuers import AUDIENCE, issuing
+from tests.support.issuers import AUDIENCE, issuing
 
 pytestmark = pytest.mark.system
 

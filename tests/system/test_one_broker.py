@@ -16,8 +16,8 @@ from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.log import kafka_transaction
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_transaction import Writer
-from tests.brokers import Kafka
-from tests.containers import skip_or_fail
+from tests.support.brokers import Kafka
+from tests.support.containers import skip_or_fail
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
 

@@ -32,7 +32,7 @@ from mnemolog.domain.values.records import CommandRecord, Transaction
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.workers.log import sqlite
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
@@ -65,7 +65,7 @@ class Committed(NamedTuple):
 class Machine:
     """The embedded runtime's parts on one folder."""
 
-    def __init__(self, folder: Folder) -> None:
+    def __init__(self, folder: FolderFiles) -> None:
         """Open the folder."""
         self.log = folder.log()
         (forcing,) = self.log._durable.execute("PRAGMA synchronous").fetchone()
@@ -169,7 +169,7 @@ def test_guarantee_9_power_loss_takes_nothing_that_was_forced_to_disk(
 
 async def story(dice: random.Random, data: Path, copy: Path) -> None:
     """Work, and lose power at ten moments, each in a copy."""
-    machine = Machine(Folder(data))
+    machine = Machine(FolderFiles(data))
     await machine.sequencing.start()
     promised, forced = Committed([], []), Forced(b"", HEAD)
     commit = machine.log.commit
@@ -197,7 +197,7 @@ async def story(dice: random.Random, data: Path, copy: Path) -> None:
 
 async def judge(dice: random.Random, copy: Path, promised: Committed) -> None:
     """Start on what is left."""
-    machine = Machine(Folder(copy))
+    machine = Machine(FolderFiles(copy))
     await machine.sequencing.start()
     facts, outcomes = await machine.said()
     assert facts[: len(promised.facts)] == promised.facts

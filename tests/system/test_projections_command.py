@@ -15,13 +15,13 @@ import pytest
 
 from mnemolog.cli.main import main
 from mnemolog.projections.redis_store.client import RedisTransport, connect
-from mnemolog.runtime.data_folder import Folder, SequencingLock
+from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
 from mnemolog.runtime.process import pool
-from tests.brokers import Kafka
 from tests.killing.processes import PATIENCE, Deployment
-from tests.redis_stores import forged
-from tests.servers_redis import RedisServer
-from tests.waiting import until
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import RedisServer
+from tests.support.redis_stores import forged
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 
@@ -109,7 +109,7 @@ def test_views_of_a_folder_are_filled_again_in_place(tmp_path: Path) -> None:
     assert [one["id"] for one in told("clients", "list", *where)] == [name]
     (standing,) = told("projections", "status", *where)["partitions"]
     assert standing["checkpoint"] == standing["end"] > 0
-    with SequencingLock(Folder(tmp_path / "data")):
+    with SequencingLock(FolderFiles(tmp_path / "data")):
         code, printed = run("projections", "rebuild", *where)
     assert code == 1
     assert "another mnemolog server runs" in printed

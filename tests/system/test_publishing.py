@@ -31,10 +31,10 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.producers import Away, Late, NotAllowed, NotPublished, Publisher, Receipt, TooLarge, TopicMissing
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests import wishes
-from tests.brokers import Kafka, mortal
-from tests.publishing import InSession
-from tests.signing import AUTHORITY, granted
+from tests.support import wishes
+from tests.support.brokers import Kafka, mortal
+from tests.support.publishing import InSession
+from tests.support.signing import AUTHORITY, granted
 from tests.system import fuzz
 from tests.system.deciding import Deciding
 from tests.system.sequencers import envelope

@@ -15,10 +15,10 @@ from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.times import to_text
 from mnemolog.producers import Publisher, Receipt
-from mnemolog.runtime.data_folder import Folder
-from tests.brokers import Kafka
-from tests.publishing import ByOwner, InSession, InSpace
+from mnemolog.runtime.data_folder import FolderFiles
 from tests.sdk.servers import Embedded
+from tests.support.brokers import Kafka
+from tests.support.publishing import ByOwner, InSession, InSpace
 from tests.system.deciding import Deciding
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
@@ -116,10 +116,10 @@ def over_http(
             script = Script(agent)
             script.run()
         data = Path(server._where[1])
-        yield script, asyncio.run(_facts(Folder(data)))
+        yield script, asyncio.run(_facts(FolderFiles(data)))
 
 
-async def _facts(folder: Folder) -> list[FactRecord]:
+async def _facts(folder: FolderFiles) -> list[FactRecord]:
     log = folder.log()
     try:
         return [record for record in await log.facts(0, 0, 10_000) if record.key != CONTROL_KEY]

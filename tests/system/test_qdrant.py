@@ -20,15 +20,15 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.qdrant_index.client import Collection, connect, drop_others, resolve_alias
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.qdrant_index.migration import IndexedModel, Migration
+from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
-from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.projections.vectors.points import ModelMismatchError
 from mnemolog.runtime.distributed.qdrant import index
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from tests import qdrants
 from tests.doubles.store import MemoryStore
-from tests.histories import Told
+from tests.support import qdrants
+from tests.support.histories import Told
 from tests.system.sequencers import story
 
 pytestmark = pytest.mark.system
@@ -110,7 +110,7 @@ class Plant:
         await self.client.close()
 
     async def _wanted(self) -> dict[str, int]:
-        vectors = MemoryVectors(EMBEDDER.dimension)
+        vectors = InMemoryVectors(EMBEDDER.dimension)
         for partition in range(N):
             indexer = Indexer(self.history.log, self.store, vectors, EMBEDDER, partition)
             while await indexer.step():

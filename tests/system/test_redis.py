@@ -22,10 +22,10 @@ from mnemolog.projections.rebuild import Rebuild, RebuildResult
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.contract.test_store_redis import same_answers, same_store
 from tests.doubles.store import MemoryStore
-from tests.histories import Told
-from tests.redis_stores import Corner, forged
-from tests.servers_redis import RedisServer
 from tests.simulation.clients import TENANTS
+from tests.support.histories import Told
+from tests.support.redis_servers import RedisServer
+from tests.support.redis_stores import Corner, forged
 
 pytestmark = pytest.mark.system
 N = 4

@@ -22,9 +22,9 @@ from mnemolog.projections.redis_store.plan import PartitionKeys
 from tests.contract.test_store import story
 from tests.contract.test_store_redis import same_answers, same_store
 from tests.doubles.store import MemoryStore
-from tests.histories import Told
-from tests.redis_stores import Corner
-from tests.servers_redis import SLOTS, free_port, run_cluster, shared_cluster
+from tests.support.histories import Told
+from tests.support.redis_servers import SLOTS, free_port, run_cluster, shared_cluster
+from tests.support.redis_stores import Corner
 
 pytestmark = pytest.mark.system
 N = 4

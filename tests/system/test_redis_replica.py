@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog.domain.values.errors import Unavailable
-from tests.servers_redis import RedisServer, free_port
+from tests.support.redis_servers import RedisServer, free_port
 from tests.system.test_redis import Deployment, counted, story
 
 pytestmark = pytest.mark.system

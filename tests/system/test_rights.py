@@ -39,10 +39,10 @@ from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.inbox.offsets import has_inbox, wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.publishing import inbox_event
-from tests.secured import PASSWORDS, USER, Secured
+from tests.support.publishing import inbox_event
+from tests.support.secured import PASSWORDS, USER, Secured
+from tests.support.waiting import until
 from tests.system.sequencers import everything
-from tests.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(400)]
 PAGE = Path(__file__).parents[2] / "docs" / "servers.md"

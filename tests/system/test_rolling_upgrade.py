@@ -19,11 +19,11 @@ from mnemolog.domain.codec import encode_command
 from mnemolog.projections.views import VERSION
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests import wishes
+from tests.support import wishes
+from tests.support.waiting import until
 from tests.system.reading import unpack_release
 from tests.system.sequencers import envelope
 from tests.system.stack import Stack
-from tests.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 CLIENT = """

@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from mnemolog.runtime.process.server_process import ServerProcess, run_json
-from tests.signing import AUTHORITY
+from tests.support.signing import AUTHORITY
 from tests.system.test_faults import Api
 
 pytestmark = pytest.mark.system

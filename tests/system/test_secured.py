@@ -22,7 +22,7 @@ from mnemolog.runtime.distributed.clients import redis
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import kafka_options
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.secured import Secured
+from tests.support.secured import Secured
 from tests.system.deciding import Deciding
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]

@@ -18,7 +18,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.files import FileLock
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 KILLS = 20

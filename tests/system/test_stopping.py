@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.runtime.data_folder import Folder, SequencingLock
-from tests.waiting import until
+from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 
@@ -59,5 +59,5 @@ def test_a_server_that_loads_its_model_is_interrupted(tmp_path: Path, endless: s
 def test_a_second_interrupt_leaves_no_process(tmp_path: Path, endless: str, *, loading: bool) -> None:
     """It may cut the waiting for one part of the server short, and the others are stopped all the same."""
     interrupted(tmp_path, 2, endless if loading else "hashing")
-    with SequencingLock(Folder(tmp_path / "data")):
+    with SequencingLock(FolderFiles(tmp_path / "data")):
         pass

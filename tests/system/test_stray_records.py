@@ -17,11 +17,11 @@ from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, INBOX, 
 from mnemolog.projections.views import VERSION
 from mnemolog.workers.log.kafka_records import headers_of
 from mnemolog.workers.usage.kafka import KafkaUsage
-from tests import wishes
-from tests.publishing import inbox_event
+from tests.support import wishes
+from tests.support.publishing import inbox_event
+from tests.support.waiting import until
 from tests.system.sequencers import envelope
 from tests.system.stack import Stack
-from tests.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 USERS = [next(user for user in "abcdefgh" if slot_of("local", "assistant", user) % 2 == n) for n in range(2)]

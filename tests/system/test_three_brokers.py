@@ -21,9 +21,9 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.topics import COMMANDS, FACTS
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
-from tests import wishes
-from tests.brokers import Kafka
-from tests.containers import skip_or_fail
+from tests.support import wishes
+from tests.support.brokers import Kafka
+from tests.support.containers import skip_or_fail
 from tests.system.sequencers import Sequencers, envelope, story
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]

@@ -17,7 +17,7 @@ from mnemolog.domain.values.topics import TOPICS
 from mnemolog.runtime.settings.settings import BadConfiguration
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.brokers import Kafka
+from tests.support.brokers import Kafka
 
 pytestmark = pytest.mark.system
 

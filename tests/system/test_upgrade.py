@@ -6,7 +6,7 @@ import uuid
 import pytest
 import redis
 
-from tests.servers_redis import RedisServer
+from tests.support.redis_servers import RedisServer
 from tests.system.reading import list_reads, run, running, send, serving, store_ann, unpack_release, write
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]

@@ -8,10 +8,10 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.brokers import Kafka
 from tests.killing.processes import Deployment, Node
-from tests.servers_redis import RedisServer
-from tests.waiting import until
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import RedisServer
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 ALL = range(4)

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.brokers import Kafka
-from tests.servers_redis import RedisServer
+from tests.support.brokers import Kafka
+from tests.support.redis_servers import RedisServer
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 WORKER = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "all"]

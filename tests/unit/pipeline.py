@@ -19,7 +19,7 @@ from mnemolog.workers.sequencer.state import State
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
 from tests.doubles.store import MemoryStore
-from tests.given import KEY, NOON, TICK
+from tests.support.given import KEY, NOON, TICK
 
 _MORE = 1_000_000
 

@@ -5,7 +5,7 @@ import pytest
 from mnemolog.consumers import Malformed, MessageAdded, Tombstone, decode_record
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.workers.log.kafka_records import group_by_topic
-from tests import wishes
+from tests.support import wishes
 from tests.unit.domain.test_sequencer import Partition
 
 pytestmark = pytest.mark.unit

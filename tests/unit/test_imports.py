@@ -14,6 +14,7 @@ A layering that only a document states is soon gone. Each rule is proven able to
 from __future__ import annotations
 
 import ast
+import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
@@ -321,6 +322,16 @@ def test_the_rule_of_handlers_can_fail(source: str) -> None:
 def test_no_modules_import_one_another_in_a_circle() -> None:
     """A module can be read after those that it names."""
     assert circle(sources()) == []
+
+
+def test_no_scripts_of_the_console_import_one_another_in_a_circle() -> None:
+    """A script in a circle may run before those that it names."""
+    imports = {
+        path: {(path.parent / name).resolve() for name in re.findall(r'from "(\.[^"]+)"', path.read_text("utf-8"))}
+        for path in (ROOT / "mnemolog/gateway/console/page").rglob("*.js")
+    }
+    assert any(imports.values())
+    assert set(TopologicalSorter(imports).static_order()) == set(imports)
 
 
 @pytest.mark.parametrize(

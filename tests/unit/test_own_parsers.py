@@ -23,10 +23,10 @@ from mnemolog.domain.values import conditions
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.gateway.sap.odata import parse_filter
 from mnemolog.producers import Invalid
+from mnemolog.producers.prepared_commands import parsed
 from mnemolog.producers.signing import KeyFile
-from mnemolog.producers.wishes import parsed
 from mnemolog.service.errors import ServiceError
-from tests.signing import granted
+from tests.support.signing import granted
 
 pytestmark = pytest.mark.unit
 FIELDS = {"agentID": "agent", "invokerID": "invoker", "content": "content", "metadata": "metadata"}

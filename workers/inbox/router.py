@@ -30,7 +30,7 @@ from mnemolog.domain.values.rules import COMMAND_LIMIT, Rules
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, INBOX
 from mnemolog.workers.inbox.offsets import GROUP, fetch_commits
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
-from mnemolog.workers.log.kafka_reader import Reader
+from mnemolog.workers.log.kafka_reader import PartitionReader
 from mnemolog.workers.log.kafka_records import ProducedRecord, command_of, encode_dead_letter, headers_of
 
 _log = logging.getLogger(__name__)
@@ -78,7 +78,7 @@ class Router:
         self._encode = encode
         self._offsets = offsets
         self._producer = producer
-        self._reader = Reader(cluster, INBOX, partition)
+        self._reader = PartitionReader(cluster, INBOX, partition)
         self._forwarded: set[tuple[int, str]] = set()
         """Offset and command id of what an earlier router has forwarded beyond its last commit."""
         self._since = self._end = self.position = 0
@@ -171,7 +171,7 @@ class Router:
         starts = await self._offsets.offsets_for_times(dict.fromkeys(partitions, max(self._since - _CLOCK_SKEW, 0)))
         for at, end in (await self._offsets.end_offsets(partitions)).items():
             offset = starts[at].offset if starts[at] else end
-            reader = Reader(self._cluster, COMMANDS, at.partition)
+            reader = PartitionReader(self._cluster, COMMANDS, at.partition)
             try:
                 while offset < end and (page := await reader.read(offset, _BATCH_RECORDS, end)):
                     offset = page[-1].offset + 1

@@ -26,7 +26,7 @@ from mnemolog.domain.values.errors import Fenced, Malformed, Unavailable
 from mnemolog.domain.values.records import CommandRecord, FactRecord, OutcomeRecord, Transaction, is_stray
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, OUTCOMES
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
-from mnemolog.workers.log.kafka_reader import Reader
+from mnemolog.workers.log.kafka_reader import PartitionReader
 from mnemolog.workers.log.kafka_records import (
     FetchedRecord,
     command_of,
@@ -56,7 +56,7 @@ class KafkaLog:
         self._asking: AIOKafkaConsumer | None = None
         self._appending: AIOKafkaProducer | None = None
         self._opening = asyncio.Lock()
-        self._readers: dict[tuple[str, int], Reader] = {}
+        self._readers: dict[tuple[str, int], PartitionReader] = {}
         self._writers: dict[int, Writer] = {}
         self._ends: dict[tuple[str, int], int] = {}
         self._strays: dict[int, set[int]] = defaultdict(set)
@@ -232,7 +232,7 @@ class KafkaLog:
         reader = self._readers.get((topic, partition))
         if reader is None:
             admit = partial(self._admit_fact, partition) if topic == FACTS else None
-            reader = self._readers[topic, partition] = Reader(self._cluster, topic, partition, admit)
+            reader = self._readers[topic, partition] = PartitionReader(self._cluster, topic, partition, admit)
         return await reader.read(start, limit, self._ends.get((topic, partition), 0))
 
     async def _get_consumer(self) -> AIOKafkaConsumer:

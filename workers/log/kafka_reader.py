@@ -42,7 +42,7 @@ _BETWEEN_TURNS_SECONDS = 0.001
 _turns: WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakValueDictionary()
 
 
-class Reader:
+class PartitionReader:
     """A consumer of one partition. Reads from several tasks run one after the other."""
 
     def __init__(

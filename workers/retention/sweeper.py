@@ -31,12 +31,12 @@ from mnemolog.domain.ports.retention import (
     CATEGORIES,
     USAGE,
     Category,
-    Due,
     DueRecord,
     DueTimer,
     HiddenRecord,
     OnSwept,
     Policy,
+    RetentionIndex,
     cutoff_of,
     find_due_usage,
 )
@@ -104,7 +104,7 @@ class Retention:
 
     def __init__(
         self,
-        due: Due,
+        due: RetentionIndex,
         propose: Propose,
         rules: Rules,
         entropy: Callable[[int], bytes],

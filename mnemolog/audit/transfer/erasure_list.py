@@ -15,7 +15,7 @@ from typing import Any
 
 from mnemolog.audit.log_reader import Facts, pages
 from mnemolog.audit.transfer.identity import ERASED, has_lasting_id, list_origins
-from mnemolog.audit.transfer.list_file import Erasures, How, Line, Protection, is_other_file, read
+from mnemolog.audit.transfer.list_file import Erasures, How, ListEntry, Protection, is_other_file, read
 from mnemolog.audit.transfer.protections import Survey
 from mnemolog.domain.aggregates.access import (
     ClientCreated,
@@ -56,13 +56,13 @@ class _OpenErasures:
     hidden: set[tuple[str, str]] = field(default_factory=set)
     owners: dict[str, tuple[int, OwnerErased]] = field(default_factory=dict)
     live: dict[tuple[str, str, str], str] = field(default_factory=dict)
-    message: tuple[str, Line] | None = None
+    message: tuple[str, ListEntry] | None = None
     """The last message that was erased by itself, after the id of its command."""
 
 
 async def lines(
     log: Facts, partitions: int, survey: Survey, on_progress: OnProgress = ignore_progress
-) -> AsyncIterator[Line]:
+) -> AsyncIterator[ListEntry]:
     """Yield what a log has erased, hidden and revoked, and show each fact to the survey.
 
     For each partition:
@@ -83,7 +83,7 @@ async def lines(
             yield line
 
 
-async def _read_lines(records: AsyncIterator[Sequence[FactRecord]], left: _OpenErasures) -> AsyncIterator[Line]:
+async def _read_lines(records: AsyncIterator[Sequence[FactRecord]], left: _OpenErasures) -> AsyncIterator[ListEntry]:
     async for page in records:
         for record in page:
             if record.value is not None and record.key != CONTROL_KEY:
@@ -92,7 +92,7 @@ async def _read_lines(records: AsyncIterator[Sequence[FactRecord]], left: _OpenE
                     yield line
 
 
-def _scan_fact(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
+def _scan_fact(record: FactRecord, left: _OpenErasures) -> Iterator[ListEntry]:
     kind = record.headers["ce_type"]
     stream = record.headers["stream"]
     subject = record.headers["ce_subject"]
@@ -108,17 +108,19 @@ def _scan_fact(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
         yield from _scan_credential(record, left)
 
 
-def _list_erased(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
+def _list_erased(record: FactRecord, left: _OpenErasures) -> Iterator[ListEntry]:
     stream = record.headers["stream"]
     subject = record.headers["ce_subject"]
     command = record.headers["command"]
     body = canonical_json.reread(record.value or b"")["body"]
     took = body["took"]
-    line = Line("erased", stream, subject, tuple(gone["link"] for gone in took), jointly=bool(body.get("with_piece")))
+    line = ListEntry(
+        "erased", stream, subject, tuple(gone["link"] for gone in took), jointly=bool(body.get("with_piece"))
+    )
     if record.headers["ce_type"] == MessageErased.TYPE:  # it erases messages of a group, each listed by itself
         left.message = None if subject == own_id(stream) else (command, line)
         for gone in took:
-            yield Line("erased", stream, gone["subject"], (gone["link"],))
+            yield ListEntry("erased", stream, gone["subject"], (gone["link"],))
         return
     if line.jointly and left.message and left.message[0] == command:
         yield replace(left.message[1], jointly=True)
@@ -130,7 +132,7 @@ def _list_erased(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
     yield line
 
 
-def _scan_credential(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
+def _scan_credential(record: FactRecord, left: _OpenErasures) -> Iterator[ListEntry]:
     fact = decode_fact(record)
     match fact.payload:
         case ClientCreated(client=client):
@@ -149,14 +151,14 @@ def _scan_credential(record: FactRecord, left: _OpenErasures) -> Iterator[Line]:
             return
 
 
-def _list_revoked(stream: str, link: str | None) -> Iterator[Line]:
+def _list_revoked(stream: str, link: str | None) -> Iterator[ListEntry]:
     if link is not None:
-        yield Line("revoked", stream, own_id(stream), (link,))
+        yield ListEntry("revoked", stream, own_id(stream), (link,))
 
 
 async def _read_second_pass(
     log: Facts, partition: int, left: _OpenErasures, on_progress: OnProgress
-) -> AsyncIterator[Line]:
+) -> AsyncIterator[ListEntry]:
     async for page in pages(log, partition, on_progress=on_progress):
         for record in page:
             if record.value is None or record.key == CONTROL_KEY:
@@ -166,9 +168,9 @@ async def _read_second_pass(
             subject = record.headers["ce_subject"]
             if (stream, subject) in left.hidden and kind not in ERASED:
                 memory = kind.startswith("memory.")  # a deleted memory has no grace period
-                yield Line("erased" if memory else "hidden", stream, subject, (link_of(record).hex(),))
+                yield ListEntry("erased" if memory else "hidden", stream, subject, (link_of(record).hex(),))
             elif kind in _OWNED and left.owners and _is_withheld(record, left):
-                yield Line("erased", stream, subject, (link_of(record).hex(),))
+                yield ListEntry("erased", stream, subject, (link_of(record).hex(),))
 
 
 def _is_withheld(record: FactRecord, left: _OpenErasures) -> bool:
@@ -210,7 +212,7 @@ async def write(
     try:
         with fresh.open("xb") as file:
 
-            def add(line: Line | Protection) -> None:
+            def add(line: ListEntry | Protection) -> None:
                 erasures.add(line)
                 file.write(line.text() + b"\n")
 

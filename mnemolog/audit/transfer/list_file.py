@@ -33,7 +33,7 @@ How = Literal["erased", "hidden", "revoked"]
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class ListEntry:
     """A thing that is gone, with the links of its facts.
 
     `erased` is what is erased or being erased (including what an owner's erasure still only hides), `hidden` what is
@@ -109,16 +109,16 @@ class Erasures:
     end: int = 0
     origins: frozenset[str] | None = None
     settings: Mapping[str, Any] = field(default_factory=dict)
-    links: dict[bytes, Line] = field(default_factory=dict)
+    links: dict[bytes, ListEntry] = field(default_factory=dict)
     revised: dict[str, RevisedLine] = field(default_factory=dict)
     people: list[PersonLine] = field(default_factory=list)
     policies: dict[str, PolicyLine] = field(default_factory=dict)
 
-    def add(self, line: Line | Protection) -> None:
+    def add(self, line: ListEntry | Protection) -> None:
         """Take in one line."""
         self.lines += 1
         match line:
-            case Line():
+            case ListEntry():
                 thing = replace(line, links=())
                 for link in map(bytes.fromhex, line.links):
                     if line.how == "erased" or link not in self.links:  # listed twice if it was hidden, then erased
@@ -130,9 +130,9 @@ class Erasures:
             case PolicyLine():
                 self.policies[line.stream] = line
 
-    def list_missing_from(self, newer: Erasures) -> Iterator[Line | Protection]:
+    def list_missing_from(self, newer: Erasures) -> Iterator[ListEntry | Protection]:
         """Yield the lines that a newer list lacks, because its log was restored from a backup."""
-        gone: dict[Line, list[str]] = {}
+        gone: dict[ListEntry, list[str]] = {}
         for link, thing in self.links.items():
             known = newer.links.get(link)
             if known is None or (thing.how, known.how) == ("erased", "hidden"):
@@ -196,11 +196,13 @@ def read(path: Path) -> Erasures:
     raise Malformed(message)
 
 
-def _parse_line(fields: Mapping[str, Any]) -> Line | Protection:
+def _parse_line(fields: Mapping[str, Any]) -> ListEntry | Protection:
     """Raises ValueError for an unknown kind of line, which must never be taken for an erasure."""
     match fields["how"]:
         case "erased" | "hidden" | "revoked" as how:
-            return Line(how, fields["stream"], fields["subject"], tuple(fields["links"]), bool(fields.get("jointly")))
+            return ListEntry(
+                how, fields["stream"], fields["subject"], tuple(fields["links"]), bool(fields.get("jointly"))
+            )
         case "revised":
             return RevisedLine.model_validate(fields)
         case "policy":

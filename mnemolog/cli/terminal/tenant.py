@@ -17,12 +17,12 @@ def add_tenant_option(command: argparse.ArgumentParser, what: str) -> None:
 
 def describe_unknown_tenant(settings: Settings, tenant: str) -> str:
     """Return a sentence if a data folder has other tenants, but not this one; otherwise an empty text."""
-    from mnemolog.runtime.data_folder import Folder
+    from mnemolog.runtime.data_folder import FolderFiles
     from mnemolog.runtime.embedded.tenants import list_tenants
 
     if settings.runtime != "embedded" or not (settings.data / "mnemolog.db").exists():
         return ""
-    tenants = list_tenants(Folder(settings.data))
+    tenants = list_tenants(FolderFiles(settings.data))
     if not tenants or tenant.partition("/")[0] in tenants:
         return ""
     return f"there is no tenant {tenant!r} in {settings.data}; it has {', '.join(tenants[:_NAMED])}"
@@ -30,7 +30,7 @@ def describe_unknown_tenant(settings: Settings, tenant: str) -> str:
 
 def find_only_tenant(settings: Settings) -> str:
     """Return the tenant of the data folder. Raises BadConfiguration if it has several, and on Kafka."""
-    from mnemolog.runtime.data_folder import Folder
+    from mnemolog.runtime.data_folder import FolderFiles
     from mnemolog.runtime.embedded.tenants import LOCAL, choose_tenant, list_tenants
 
     if settings.runtime != "embedded":
@@ -38,7 +38,7 @@ def find_only_tenant(settings: Settings) -> str:
         raise BadConfiguration(message)
     if not (settings.data / "mnemolog.db").exists():
         return LOCAL
-    folder = Folder(settings.data)
+    folder = FolderFiles(settings.data)
     if len(tenants := list_tenants(folder)) > 1:
         message = f"{settings.data} has {len(tenants)} tenants; name one with --tenant: {', '.join(tenants[:_NAMED])}"
         raise BadConfiguration(message)

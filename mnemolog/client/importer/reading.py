@@ -28,7 +28,7 @@ from mnemolog.client.importer.json_stream import JsonStream
 from mnemolog.client.importer.person import ExportedPerson
 from mnemolog.client.importer.readers import (
     FORMATS,
-    Reader,
+    FormatReader,
     RowReader,
     TranscriptReader,
     chatgpt,
@@ -48,7 +48,7 @@ from mnemolog.client.importer.tables import read_table
 from mnemolog.domain import text_files
 from mnemolog.domain.values.errors import Malformed
 
-READERS: tuple[Reader, ...] = (own, chatgpt, claude, librechat, open_webui, messages, mem0, mcp_graph)
+READERS: tuple[FormatReader, ...] = (own, chatgpt, claude, librechat, open_webui, messages, mem0, mcp_graph)
 ROW_READERS: tuple[RowReader, ...] = (claude_code, messages)
 TRANSCRIPT_READERS: tuple[TranscriptReader, ...] = (codex, gemini_cli)
 _ALL_ROW_READERS = (*ROW_READERS, *TRANSCRIPT_READERS)

@@ -65,7 +65,7 @@ class HiddenRecord(NamedTuple):
     since: int
 
 
-class Due(Protocol):
+class RetentionIndex(Protocol):
     """What is due in one deployment. Every read raises `Unavailable` if it cannot give a complete answer."""
 
     @property

@@ -15,12 +15,12 @@ from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.topics import OUTCOMES
 from mnemolog.runtime.distributed.clients import app_name, cluster, redis, redis_files, store
+from mnemolog.runtime.distributed.erasure_remains import find_remains
 from mnemolog.runtime.distributed.inbox import KafkaInbox
-from mnemolog.runtime.distributed.remains import find_remains
 from mnemolog.runtime.ports import PartitionOutcome, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.retention import remains
-from mnemolog.runtime.retention.remains import NotPurged, Remainder
+from mnemolog.runtime.retention import unpurged
+from mnemolog.runtime.retention.unpurged import NotPurged, Remainder
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_records import outcome_of
@@ -83,7 +83,7 @@ class KafkaDeployment:
 
     def _open_vectors(self, *, beside: bool) -> StoredVectors:
         if not self._settings.qdrant:
-            from mnemolog.projections.edge_index.dump import EdgeDump
+            from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
 
             return EdgeDump(self._settings.data / "vectors")
         from mnemolog.projections.qdrant_index.dump import QdrantDump
@@ -120,7 +120,7 @@ class KafkaDeployment:
         """Return whether Redis' files may contain erased data."""
         files = redis_files(self._settings)
         try:
-            return [await remains.redis(files)()]
+            return [await unpurged.redis(files)()]
         finally:
             await files.close()
 

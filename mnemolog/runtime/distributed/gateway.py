@@ -22,7 +22,7 @@ from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import Backend, build_services
 from mnemolog.runtime.console.receipts import ErasureReceipts
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.distributed.clients import UpgradeWatch, cluster, store
 from mnemolog.runtime.distributed.connection import Connections
 from mnemolog.runtime.distributed.deployment import KafkaDeployment
@@ -50,7 +50,7 @@ _log = logging.getLogger(__name__)
 
 def serve(settings: Settings) -> int:
     """Run a gateway until it is stopped; return the exit code."""
-    folder = Folder(settings.data)
+    folder = FolderFiles(settings.data)
     with bind_socket(settings) as listening:
         loops = uvicorn.Config("", lifespan="off", log_config=None).get_loop_factory()
         with asyncio.Runner(loop_factory=loops) as runner:
@@ -58,7 +58,7 @@ def serve(settings: Settings) -> int:
     return 0
 
 
-async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -> None:
+async def _serve(settings: Settings, folder: FolderFiles, listening: socket.socket) -> None:
     """Print the address, then connect and serve at the same time. At the end, close everything in reverse order."""
     connections = Connections(settings)
     connections.signatory.ready()
@@ -141,7 +141,7 @@ async def _serve(settings: Settings, folder: Folder, listening: socket.socket) -
 
 
 def _open_index(
-    settings: Settings, folder: Folder, watch: Instrumentation
+    settings: Settings, folder: FolderFiles, watch: Instrumentation
 ) -> AbstractAsyncContextManager[IndexThread | RemoteSearch]:
     """Return the index to search: the Qdrant server that the workers fill, or this gateway's own."""
     if settings.qdrant:
@@ -162,7 +162,7 @@ async def _open_query_embedder(loading: LazyIndex, settings: Settings) -> AsyncI
 
 
 @asynccontextmanager
-async def _run_own_index(settings: Settings, folder: Folder, watch: Instrumentation) -> AsyncIterator[IndexThread]:
+async def _run_own_index(settings: Settings, folder: FolderFiles, watch: Instrumentation) -> AsyncIterator[IndexThread]:
     """Keep an index in this process, filled by a thread with its own clients."""
 
     @asynccontextmanager
@@ -190,7 +190,7 @@ async def _expect(log: Log, views: Store, partition: int) -> None:
         views.expect(partition, await log.end(partition))
 
 
-def _load_token_key(settings: Settings, folder: Folder) -> bytes:
+def _load_token_key(settings: Settings, folder: FolderFiles) -> bytes:
     key = settings.shared_token_key()
     if key is None:
         _log.warning(

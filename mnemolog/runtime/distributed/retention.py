@@ -25,7 +25,7 @@ from mnemolog.runtime.distributed.inbox import KafkaInbox
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.loop import RetentionPorts, build_retention_loop
-from mnemolog.runtime.retention.remains import redis
+from mnemolog.runtime.retention.unpurged import redis
 from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import forwarded_offsets

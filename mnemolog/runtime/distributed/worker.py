@@ -14,7 +14,7 @@ from pathlib import Path
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import Folder, SequencingLock
+from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
 from mnemolog.runtime.distributed import projecting, sequencing
 from mnemolog.runtime.distributed.retention import RetainingRole
 from mnemolog.runtime.distributed.role import WorkerRole
@@ -67,7 +67,7 @@ def run(settings: Settings, role: str) -> None:
 
 def _lock_snapshots(settings: Settings) -> SequencingLock:
     """Return a lock on the snapshots: a second sequencer would overwrite them with older state."""
-    return SequencingLock(Folder(settings.data), "sequencer", "snapshots.lock")
+    return SequencingLock(FolderFiles(settings.data), "sequencer", "snapshots.lock")
 
 
 def _create_folder(path: Path) -> Path:

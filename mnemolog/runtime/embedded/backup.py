@@ -26,7 +26,7 @@ from mnemolog.audit.verification.chain_walk import verify_extent
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.data_folder import Folder, require_folder
+from mnemolog.runtime.data_folder import FolderFiles, require_folder
 from mnemolog.runtime.embedded.working_folder import create_working_folder
 from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.process.clock import now
@@ -101,14 +101,14 @@ def _move_into_place(work: Path, target: Path) -> None:
     packed.replace(target)
 
 
-def _write_backup(source: Folder, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int, str]:
+def _write_backup(source: FolderFiles, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int, str]:
     """Fill a folder. Return the manifest, the length of the list, and what is inconsistent in the log, if anything."""
     database = folder / DATABASE
     created = _copy(source, database, on_progress)
     with suppress(FileNotFoundError):
         shutil.copyfile(source.path / KEPT_FILE, folder / KEPT_FILE)
     kept = {name: entry.value for name, entry in read_kept(folder).items()}
-    log = Folder(folder).log()  # opens the copy, so the source's write-ahead log is not touched
+    log = FolderFiles(folder).log()  # opens the copy, so the source's write-ahead log is not touched
     try:
         asyncio.run(log.scrub())  # copied pages may contain remains of erased data
         facts = asyncio.run(log.end(0))
@@ -130,7 +130,7 @@ async def _find_inconsistency(log: Facts, on_progress: OnProgress) -> str:
     return ""
 
 
-def _copy(source: Folder, target: Path, on_progress: OnProgress) -> str:
+def _copy(source: FolderFiles, target: Path, on_progress: OnProgress) -> str:
     """Copy the database as it is at one moment, and return the time. Raises Corrupt if the copy is damaged."""
     with closing(source.connection()) as database, closing(sqlite3.connect(target)) as copy:
         database.execute("BEGIN")

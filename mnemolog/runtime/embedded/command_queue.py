@@ -10,7 +10,7 @@ from mnemolog.domain.ports.queries import PublishResult
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.records import CommandRecord
-from mnemolog.runtime.embedded.inbox import Inbox, PendingCommand
+from mnemolog.runtime.embedded.pending_commands import PendingCommand, PendingQueue
 
 _CHECK_RUNNING_SECONDS = 1.0
 
@@ -18,7 +18,9 @@ _CHECK_RUNNING_SECONDS = 1.0
 class CommandQueue:
     """Implements the port `Commands`, for any event loop."""
 
-    def __init__(self, inbox: Inbox, encode: Encode, write_wait: float, require_running: Callable[[], None]) -> None:
+    def __init__(
+        self, inbox: PendingQueue, encode: Encode, write_wait: float, require_running: Callable[[], None]
+    ) -> None:
         """`require_running` raises Unavailable while the log's thread takes no commands."""
         self._inbox = inbox
         self._encode = encode

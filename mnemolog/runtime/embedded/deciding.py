@@ -10,7 +10,7 @@ from mnemolog.domain.codec import Encode
 from mnemolog.domain.values.rules import ERASE_LIMIT, Rules
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.scrubbing import (
     LONG_WAIT_SECONDS,
     announce_wait,
@@ -22,7 +22,7 @@ from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 
-async def decide_all(folder: Folder, log: SqliteLog, store: SqliteStore, rules: Rules, encode: Encode) -> None:
+async def decide_all(folder: FolderFiles, log: SqliteLog, store: SqliteStore, rules: Rules, encode: Encode) -> None:
     """Decide and project everything in the log.
 
     The caller must hold the sequencing lock. `encode` encodes proposals.

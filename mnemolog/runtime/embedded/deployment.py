@@ -17,13 +17,13 @@ from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.errors import Corrupt, Damaged, Unavailable
-from mnemolog.runtime.data_folder import Folder, SequencingLock, require_folder
-from mnemolog.runtime.embedded.remains import find_remains
+from mnemolog.runtime.data_folder import FolderFiles, SequencingLock, require_folder
+from mnemolog.runtime.embedded.erasure_remains import find_remains
 from mnemolog.runtime.embedded.views import open_views, replace_views
 from mnemolog.runtime.ports import PartitionOutcome, PartitionProgress, progress
 from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.retention import remains
-from mnemolog.runtime.retention.remains import NotPurged, Remainder
+from mnemolog.runtime.retention import unpurged
+from mnemolog.runtime.retention.unpurged import NotPurged, Remainder
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.sqlite import next_offset
 from mnemolog.workers.log.sqlite_packing import REMEDY
@@ -32,7 +32,7 @@ _POLL_SECONDS = 0.2
 _PAGE_RECORDS = 1_000
 
 
-class DataFolder:
+class FolderDeployment:
     """The port `Deployment` for a data folder."""
 
     partitions = 1
@@ -63,7 +63,7 @@ class DataFolder:
     @asynccontextmanager
     async def import_log(self) -> AsyncIterator[Log]:
         """Open the log, created if necessary, with the lock that a server would need."""
-        folder = Folder(self._settings.data)
+        folder = FolderFiles(self._settings.data)
         with SequencingLock(folder):
             log = folder.log()
             try:
@@ -86,19 +86,19 @@ class DataFolder:
 
     def vectors(self) -> StoredVectors:
         """Open the index in the folder."""
-        from mnemolog.projections.edge_index.dump import EdgeDump
+        from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
 
-        if self._settings.data.is_dir() and Folder(self._settings.data).is_frozen():
+        if self._settings.data.is_dir() and FolderFiles(self._settings.data).is_frozen():
             message = "the vector index cannot be opened on a full or read-only disk"
             raise Unavailable(message)
         if self._settings.data.is_dir():
-            Folder(self._settings.data).dismiss_lingering()
+            FolderFiles(self._settings.data).dismiss_lingering()
         return EdgeDump(self._settings.data / "vectors")
 
     def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:
         """Return the index, and those that migrations have made beside it."""
-        from mnemolog.projections.edge_index.dump import EdgeDump
-        from mnemolog.projections.edge_index.migration import list_pending_indexes
+        from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
+        from mnemolog.projections.qdrant_edge_index.migration import list_pending_indexes
 
         return [
             self.vectors,
@@ -145,7 +145,7 @@ class DataFolder:
 
     async def find_unpurged(self) -> Sequence[NotPurged]:
         """Return whether the vector index's files may contain erased data."""
-        return [await remains.vectors(require_folder(self._settings).vectors)()]
+        return [await unpurged.vectors(require_folder(self._settings).vectors)()]
 
     async def read_view_status(self) -> tuple[str, Sequence[PartitionProgress]]:
         """Return how far the views are behind the log. A folder has only one version of them."""

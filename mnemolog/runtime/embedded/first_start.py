@@ -24,7 +24,7 @@ from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.streams import name_singleton
 from mnemolog.files import FileLock
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.tenants import DEFAULT, LOCAL
 from mnemolog.runtime.operator import envelope_of, require_accepted
 from mnemolog.runtime.settings.settings import Settings
@@ -41,7 +41,7 @@ _PROGRAM = (
 # ---- a first credential ----------------------------------------------------------------------------------------------
 
 
-def needs_first_token(settings: Settings, folder: Folder) -> bool:
+def needs_first_token(settings: Settings, folder: FolderFiles) -> bool:
     """Return whether to create a first token: the log is empty, and there is no other way to log in."""
     if not _allows_first_token(settings):
         return False
@@ -60,7 +60,9 @@ def _allows_first_token(settings: Settings) -> bool:
     return settings.first_token and not settings.no_auth and not settings.oidc_issuer
 
 
-async def lacks_credentials(settings: Settings, queries: StoreQueries, folder: Folder, tenant: str = LOCAL) -> bool:
+async def lacks_credentials(
+    settings: Settings, queries: StoreQueries, folder: FolderFiles, tenant: str = LOCAL
+) -> bool:
     """Return whether programs have written to the folder without a server, and no credential ever opened it."""
     if not _allows_first_token(settings) or await queries.all_tokens() or await queries.all_clients():
         return False

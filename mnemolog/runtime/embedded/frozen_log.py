@@ -8,15 +8,15 @@ from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.command_queue import CommandQueue
-from mnemolog.runtime.embedded.inbox import Inbox
 from mnemolog.runtime.embedded.log_loop import UNWRITABLE, refuse_write
+from mnemolog.runtime.embedded.pending_commands import PendingQueue
 from mnemolog.runtime.embedded.views import renew_views
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.process.threads import run_blocking
 from mnemolog.runtime.process.watermark import Watermark
-from mnemolog.runtime.retention.remains import NotPurged
+from mnemolog.runtime.retention.unpurged import NotPurged
 
 
 class FrozenLog:
@@ -25,11 +25,11 @@ class FrozenLog:
     trouble = UNWRITABLE
     failed: BaseException | None = None
 
-    def __init__(self, folder: Folder) -> None:
+    def __init__(self, folder: FolderFiles) -> None:
         """Raises Unavailable if the views would have to be made anew."""
         run_blocking(renew_views(folder))
         self.store = SqliteStore(folder.connection)
-        self.commands = CommandQueue(Inbox(), encode_command, 0, refuse_write)
+        self.commands = CommandQueue(PendingQueue(), encode_command, 0, refuse_write)
         self.sequencing = PartitionHealth(0)
         self.projecting = PartitionHealth(0)
         self.projected = Watermark()

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 
 from mnemolog.domain.values.times import DAY
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.pipeline import Pipeline
 from mnemolog.runtime.embedded.rewriting import NightlyRewrite
 from mnemolog.runtime.embedded.scrubbing import scrub_database
@@ -29,7 +29,7 @@ class Housekeeping:
 
     def __init__(
         self,
-        folder: Folder,
+        folder: FolderFiles,
         log: SqliteLog,
         pipeline: Pipeline,
         *,

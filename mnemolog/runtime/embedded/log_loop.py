@@ -26,17 +26,24 @@ from mnemolog.domain.values.records import Transaction
 from mnemolog.domain.values.rules import ERASE_LIMIT, Rules
 from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.command_queue import CommandQueue
 from mnemolog.runtime.embedded.housekeeping import Housekeeping
-from mnemolog.runtime.embedded.inbox import BESIDE, Inbox, PendingCallers, PendingCommand, fail_callers, settle
+from mnemolog.runtime.embedded.pending_commands import (
+    BESIDE,
+    PendingCallers,
+    PendingCommand,
+    PendingQueue,
+    fail_callers,
+    settle,
+)
 from mnemolog.runtime.embedded.pipeline import Pipeline
 from mnemolog.runtime.embedded.scrubbing import LONG_WAIT_SECONDS, announce_wait
 from mnemolog.runtime.embedded.views import renew_views
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.process.full_disk import DISK_ERRORS, skip_if_disk_full
 from mnemolog.runtime.process.threads import join_thread, run_blocking
-from mnemolog.runtime.retention.remains import NotPurged
+from mnemolog.runtime.retention.unpurged import NotPurged
 from mnemolog.service.read_counter import Recorder
 from mnemolog.workers.retention.eraser import FACTS
 
@@ -57,7 +64,7 @@ class LogLoop:
 
     def __init__(  # noqa: PLR0913 -- a server's own settings, and who is told
         self,
-        folder: Folder,
+        folder: FolderFiles,
         rules: Rules,
         *,
         write_wait: float = 10.0,
@@ -94,7 +101,7 @@ class LogLoop:
         self.sequencing = self._pipeline.sequencing
         self.projecting = self._pipeline.projecting
         self.projected = self._pipeline.projected
-        self._inbox = Inbox()
+        self._inbox = PendingQueue()
         self._callers = PendingCallers()
         self.commands = CommandQueue(self._inbox, encode, write_wait, self._require_running)
         self.failed: BaseException | None = None

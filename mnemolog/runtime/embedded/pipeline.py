@@ -12,7 +12,7 @@ from mnemolog.domain.values.records import FactRecord, Transaction
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.process.watermark import Watermark
@@ -32,7 +32,7 @@ class Pipeline:
 
     def __init__(
         self,
-        folder: Folder,
+        folder: FolderFiles,
         log: SqliteLog,
         store: SqliteStore,
         rules: Rules,

@@ -27,7 +27,7 @@ from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.times import from_text
 from mnemolog.files import fsync_path
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.deployment import AuditLog
 from mnemolog.runtime.embedded.backup import DATABASE, MANIFEST, TAR, BackupManifest, digest_of
 from mnemolog.runtime.embedded.deciding import decide_all
@@ -104,7 +104,7 @@ def _unpack_backup(backup: Path, work: Path, on_progress: OnProgress) -> BackupM
     manifest = BackupManifest.parse((work / MANIFEST).read_bytes())
     if digest_of(work / DATABASE, on_progress) != manifest.sha256:
         message = f"the {DATABASE} in {backup} does not match its manifest; take another backup"
-        if Folder(backup).sequencing_lock.exists():
+        if FolderFiles(backup).sequencing_lock.exists():
             message += (
                 ". This one has been opened as a data folder, which has changed it. To use it nevertheless, copy it"
                 " with `mnemolog repair`, and give the copy your newest list with `mnemolog erasures apply`"
@@ -143,7 +143,7 @@ async def _apply_erasures(
 
     The whole usage log is deleted: it has names and search texts, and no list says which of them were erased since.
     """
-    folder, rules, encode = Folder(settings.data), settings.rules(), Signatory(settings).encode
+    folder, rules, encode = FolderFiles(settings.data), settings.rules(), Signatory(settings).encode
     async with AsyncExitStack() as stack:
         store = await open_views(folder)
         stack.push_async_callback(store.close)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.domain.values.streams import kind_of, own_id
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.process.full_disk import DISK_ERRORS
 from mnemolog.workers.log import sqlite_scrub
 from mnemolog.workers.log.sqlite import SqliteLog
@@ -29,13 +29,13 @@ PurgeOpenIndex = Callable[[Sequence[str]], Awaitable[bool]]
 """Removes memories from the folder's index if this process has it open; returns whether it has."""
 
 
-def announce_wait(folder: Folder, what: str) -> None:
+def announce_wait(folder: FolderFiles, what: str) -> None:
     """Say why a program or a command does not end yet."""
     sys.stderr.write(f"mnemolog: {what} in {folder.path}; if this is interrupted, the next opening goes on with it\n")
 
 
 @contextmanager
-def report_failure(folder: Folder) -> Iterator[None]:
+def report_failure(folder: FolderFiles) -> Iterator[None]:
     """Say on stderr that erased data remains, instead of raising: the folder must be closed nevertheless."""
     try:
         yield
@@ -43,19 +43,19 @@ def report_failure(folder: Folder) -> Iterator[None]:
         sys.stderr.write(f"mnemolog: erased data may stay in the files of {folder.path} for now: {error}\n")
 
 
-def is_dirty(folder: Folder) -> bool:
+def is_dirty(folder: FolderFiles) -> bool:
     """Tell whether facts were erased since the database or the vectors were last scrubbed."""
     with closing(folder.connection()) as database:
         places = (sqlite_scrub.DATABASE, sqlite_scrub.VECTORS)
         return any(sqlite_scrub.list_unscrubbed(database, place, 1) for place in places)
 
 
-def is_quick(folder: Folder) -> bool:
+def is_quick(folder: FolderFiles) -> bool:
     """Tell whether the database can be rewritten without a long pause of writes."""
     return sqlite_scrub.estimate_rewrite_seconds(folder.database) <= LONG_WAIT_SECONDS
 
 
-async def scrub_database(folder: Folder, log: SqliteLog) -> None:
+async def scrub_database(folder: FolderFiles, log: SqliteLog) -> None:
     """Rewrite the database if facts were erased. State and views must be up to date. Raises Unavailable."""
     with closing(folder.connection()) as database:
         if not sqlite_scrub.list_unscrubbed(database, sqlite_scrub.DATABASE, 1):
@@ -75,12 +75,12 @@ async def scrub_database(folder: Folder, log: SqliteLog) -> None:
         done = await log.cut_off()
 
 
-async def scrub_vectors(folder: Folder, end: int, purge_open: PurgeOpenIndex | None = None) -> None:
+async def scrub_vectors(folder: FolderFiles, end: int, purge_open: PurgeOpenIndex | None = None) -> None:
     """Remove the memories erased below a fact offset from all indexes, without a model. Raises Unavailable."""
     with closing(folder.connection()) as database:
         streams = {key.rpartition("@")[0] for key in sqlite_scrub.list_unscrubbed(database, sqlite_scrub.VECTORS)}
         if gone := sorted(own_id(stream) for stream in streams if kind_of(stream) == "memory"):
-            from mnemolog.projections.edge_index.migration import list_pending_indexes
+            from mnemolog.projections.qdrant_edge_index.migration import list_pending_indexes
 
             await _purge_index(folder.vectors, gone, purge_open)
             for path in list_pending_indexes(folder.vectors):
@@ -90,8 +90,8 @@ async def scrub_vectors(folder: Folder, end: int, purge_open: PurgeOpenIndex | N
 
 
 async def _purge_index(path: Path, gone: Sequence[str], purge_open: PurgeOpenIndex | None) -> None:
-    from mnemolog.projections.edge_index.folder import identity_in
-    from mnemolog.projections.edge_index.index import EdgeVectors
+    from mnemolog.projections.qdrant_edge_index.folder import identity_in
+    from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 
     deadline = time.monotonic() + _PATIENCE_SECONDS
     while (identity := identity_in(path)) and not (purge_open and await purge_open(gone)):

@@ -9,14 +9,14 @@ from collections.abc import Callable
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.console.links import print_link
-from mnemolog.runtime.data_folder import Folder, check_clock
+from mnemolog.runtime.data_folder import FolderFiles, check_clock
+from mnemolog.runtime.embedded.application import EmbeddedApplication
 from mnemolog.runtime.embedded.first_start import (
     lacks_credentials,
     needs_first_token,
     print_first_token,
     publish_address,
 )
-from mnemolog.runtime.embedded.parts import Parts
 from mnemolog.runtime.embedded.tenants import DEFAULT, choose_tenant
 from mnemolog.runtime.http_server import allow_origins, announce, announce_search_ready, bind_socket, http_server
 from mnemolog.runtime.settings.settings import Settings
@@ -28,13 +28,13 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
 
     With `on_start`, which gets its URL, it is temporary: it makes no token, and ends when another server starts.
     """
-    folder = Folder(settings.data)
+    folder = FolderFiles(settings.data)
     signatory = Signatory(settings)
     signatory.ready()
     with folder.translate_damage(), claim_for_server(settings, folder), bind_socket(settings) as listening:
         check_clock(folder)
         first = needs_first_token(settings, folder)
-        parts = Parts(settings, folder, signatory)
+        parts = EmbeddedApplication(settings, folder, signatory)
         server = http_server(allow_origins(parts.app, settings))
 
         def end() -> None:
@@ -57,7 +57,9 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
     return 1 if parts.failed else 0
 
 
-def _print_access(settings: Settings, folder: Folder, parts: Parts, url: str, *, first: bool) -> None:
+def _print_access(
+    settings: Settings, folder: FolderFiles, parts: EmbeddedApplication, url: str, *, first: bool
+) -> None:
     """Print a link to the console, and a token if nobody could come in otherwise."""
     queries = StoreQueries(parts.core.store)
     tenant = choose_tenant(folder, DEFAULT)

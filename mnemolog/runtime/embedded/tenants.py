@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from contextlib import closing, suppress
 
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 
 DEFAULT, LOCAL = "default", "local"
 """The first tenant of a folder that a server has made, and of one that a program has made."""
@@ -13,7 +13,7 @@ _CHOICE = "tenant.sha256"
 _NEXT_STREAM = "SELECT min(stream) FROM facts WHERE stream > ?"
 
 
-def list_tenants(folder: Folder) -> list[str]:
+def list_tenants(folder: FolderFiles) -> list[str]:
     """Return the tenants that have facts, without their subscribers. Raises Unavailable, Corrupt.
 
     The note of an erasure makes no tenant, or a mistyped name in an erasure would add one for good.
@@ -33,7 +33,7 @@ def list_tenants(folder: Folder) -> list[str]:
     return tenants
 
 
-def choose_tenant(folder: Folder, first: str = LOCAL) -> str:
+def choose_tenant(folder: FolderFiles, first: str = LOCAL) -> str:
     """Return the folder's only tenant, `first` if it has none, and `local` if it has several.
 
     The choice is remembered: a program's memories must not vanish when another tenant is added.

@@ -9,11 +9,11 @@ from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore, has_other_version, is_distrusted
-from mnemolog.runtime.data_folder import Folder, SequencingLock
+from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
 from mnemolog.workers.log.sqlite_packing import REMEDY
 
 
-async def open_views(folder: Folder) -> SqliteStore:
+async def open_views(folder: FolderFiles) -> SqliteStore:
     """Return views that include the whole log; a running server keeps them so itself. Raises Unavailable."""
     with closing(folder.connection()) as database:
         outdated = has_other_version(database)
@@ -36,7 +36,7 @@ async def open_views(folder: Folder) -> SqliteStore:
         lock.release()
 
 
-async def renew_views(folder: Folder) -> None:
+async def renew_views(folder: FolderFiles) -> None:
     """Replace views that are of another release, or differ from the log. The caller must hold the sequencing lock."""
     if not folder.has_database():
         return
@@ -46,7 +46,7 @@ async def renew_views(folder: Folder) -> None:
         await replace_views(folder)
 
 
-async def replace_views(folder: Folder, on_progress: OnProgress = ignore_progress) -> int:
+async def replace_views(folder: FolderFiles, on_progress: OnProgress = ignore_progress) -> int:
     """Make the views anew in one transaction, and return the end of the log. Raises Corrupt, Unavailable.
 
     The caller must hold the sequencing lock.
@@ -66,7 +66,7 @@ async def replace_views(folder: Folder, on_progress: OnProgress = ignore_progres
             return end
 
 
-async def _catch_up(folder: Folder, store: SqliteStore) -> None:
+async def _catch_up(folder: FolderFiles, store: SqliteStore) -> None:
     log = folder.log()
     try:
         await _project_all(log, store, ignore_progress)
@@ -82,7 +82,7 @@ async def _project_all(log: Log, store: SqliteStore, on_progress: OnProgress) ->
     return end
 
 
-async def _is_behind(folder: Folder, store: SqliteStore) -> bool:
+async def _is_behind(folder: FolderFiles, store: SqliteStore) -> bool:
     log = folder.log()
     checkpoint = await store.checkpoint(0)
     try:

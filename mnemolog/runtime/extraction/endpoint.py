@@ -19,9 +19,9 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.extraction.model import (
     InvalidAnswer,
     Meter,
+    ModelReader,
     ModelUnavailable,
     Prompt,
-    Reader,
     TextRefused,
     WindowExceeded,
 )
@@ -184,12 +184,12 @@ class ChatEndpoint:
         self._dialects[model] = dialect
 
 
-def open_reader(settings: Settings) -> Reader:
+def open_reader(settings: Settings) -> ModelReader:
     """Return the model that the settings name."""
     endpoint = ChatEndpoint(
         settings.extract_url, settings.extract_key, settings.extract_wait, proxies=settings.extract_proxy
     )
-    return Reader(endpoint, settings.extract_model, settings.extract_piece)
+    return ModelReader(endpoint, settings.extract_model, settings.extract_piece)
 
 
 def _is_too_long(reply: Reply) -> bool:

@@ -12,7 +12,7 @@ from mnemolog.domain.ports.storage import Embedder, Store
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.runtime.extraction.endpoint import open_reader
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.threads import run_until_stopped
@@ -68,7 +68,7 @@ class ExtractionLoop:
         partitions: int = 1,
         share: Callable[[], Iterable[int]] = lambda: [0],
     ) -> None:
-        self._sessions = SessionLearning(learner, StoreDue(store, partitions))
+        self._sessions = SessionLearning(learner, StoreRetentionIndex(store, partitions))
         tags = {None, settings.tag_extract_url()}
         self._conversations = IdleLearning(learner, Provenance(store, partitions), now, settings.learn_after, tags)
         self._idle = settings.learn_after

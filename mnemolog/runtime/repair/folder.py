@@ -27,7 +27,7 @@ from mnemolog.domain.ports.usage import LastUse
 from mnemolog.domain.values.errors import Corrupt, FolderInUse, Unavailable
 from mnemolog.domain.values.records import Position, Transaction, page_of
 from mnemolog.files import FileLock, fsync_path
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.views import replace_views
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.repair.mending import Mender, StreamLoss
@@ -76,12 +76,12 @@ def repair_folder(settings: Settings, target: Path, on_progress: OnProgress) -> 
     report = RepairReport()
     try:
         with _lock_out_writers(source), _build_folder(target) as work:
-            asyncio.run(Folder(work).log().close())  # a folder with a key but no log would count as damaged
+            asyncio.run(FolderFiles(work).log().close())  # a folder with a key but no log would count as damaged
             report.damaged_files = _copy_small_files(source, work)
             with closing((salvage := Salvage(work / "salvage.db")).database):
                 _read_database(source, salvage, report, on_progress)
                 _recover_facts(apply_kept(replace(settings, data=work)), salvage, report)
-                report.facts = asyncio.run(_write_folder(Folder(work), salvage, report, on_progress))
+                report.facts = asyncio.run(_write_folder(FolderFiles(work), salvage, report, on_progress))
             (work / "salvage.db").unlink()
     except OSError as error:
         message = f"{source} cannot be repaired into {target}: {error}"
@@ -184,7 +184,7 @@ def _recover_facts(settings: Settings, salvage: Salvage, report: RepairReport) -
         raise Corrupt(message)
 
 
-async def _write_folder(folder: Folder, salvage: Salvage, report: RepairReport, on_progress: OnProgress) -> int:
+async def _write_folder(folder: FolderFiles, salvage: Salvage, report: RepairReport, on_progress: OnProgress) -> int:
     """Write and check the new log, and return its number of facts. Like an import, it begins a new epoch."""
     async with AsyncExitStack() as stack:
         log = folder.log()

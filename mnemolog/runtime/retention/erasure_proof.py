@@ -23,7 +23,7 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
 from mnemolog.domain.values.times import from_text, to_text
 from mnemolog.runtime.ports import Deployment
-from mnemolog.runtime.retention.remains import Remainder
+from mnemolog.runtime.retention.unpurged import Remainder
 
 _T = TypeVar("_T")
 _ROWS_AT_ONCE = 500

@@ -16,12 +16,12 @@ from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.errors import Corrupt, MnemologError
 from mnemolog.domain.values.times import SECOND
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.process.threads import run_until_stopped
 from mnemolog.runtime.retention.nights import NIGHTS, NightlyReport
 from mnemolog.runtime.retention.people import PeopleUpkeep
-from mnemolog.runtime.retention.remains import WaitingPlace, make_hidden_check, show
+from mnemolog.runtime.retention.unpurged import WaitingPlace, make_hidden_check, show
 from mnemolog.runtime.settings.nightly import LastRunFile, NightlySchedule
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.backlog import Inbox
@@ -168,7 +168,7 @@ def build_retention_loop(
 ) -> RetentionLoop:
     """Return the loop for a deployment. The time of the last sweep is stored in the data folder."""
     rate = float(settings.retention_rate)
-    due = StoreDue(ports.store, ports.partitions)
+    due = StoreRetentionIndex(ports.store, ports.partitions)
     retention = Retention(due, ports.propose, settings.rules(), secrets.token_bytes, rate=rate, usage=ports.usage)
     nightly = NightlySchedule(settings.retention_at, settings.retention_zone)
     done = LastRunFile(settings.data / "last-sweep")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 
-from mnemolog.domain.ports.retention import Due, OnSwept, SweptCounts
+from mnemolog.domain.ports.retention import OnSwept, RetentionIndex, SweptCounts
 from mnemolog.domain.values.times import DAY
 from mnemolog.runtime.ports import Deployment
 from mnemolog.runtime.settings.kept import apply_kept
@@ -18,7 +18,7 @@ from mnemolog.workers.retention.sweeper import Retention
 class DeploymentSweeps:
     """The port `Sweeps` for a deployment."""
 
-    def __init__(self, settings: Settings, deployment: Deployment, due: Due, propose: Propose) -> None:
+    def __init__(self, settings: Settings, deployment: Deployment, due: RetentionIndex, propose: Propose) -> None:
         self._settings = settings
         self._deployment = deployment
         self._due = due

@@ -19,7 +19,7 @@ from mnemolog.domain.ports.storage import Embedder, Log, Store, Vectors
 from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.projections.embedding.batching import LOT, cores
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.process.threads import DetachedThread, join_thread, run_blocking
@@ -52,33 +52,33 @@ async def _do_nothing(log: Log, store: Store, partition: int) -> None:
     """Do nothing."""
 
 
-def open_folder_index(folder: Folder, embedder: Embedder) -> Vectors:
+def open_folder_index(folder: FolderFiles, embedder: Embedder) -> Vectors:
     """Open a folder's index for the model of this embedder.
 
     Raises Unavailable if another process has it open, or if it cannot be read or written.
     """
-    from mnemolog.projections.edge_index.folder import Identity
-    from mnemolog.projections.edge_index.index import EdgeVectors
-    from mnemolog.projections.edge_index.migration import take_over
+    from mnemolog.projections.qdrant_edge_index.folder import Identity
+    from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+    from mnemolog.projections.qdrant_edge_index.migration import take_over
 
     with folder.translate_errors():
         take_over(folder.vectors, Identity(embedder.model, embedder.dimension))
         return EdgeVectors.open(folder.vectors, model=embedder.model, dimension=embedder.dimension)
 
 
-def load_for(folder: Folder, settings: Settings) -> Embedder:
+def load_for(folder: FolderFiles, settings: Settings) -> Embedder:
     """Load the model in the settings for a folder's index. Raises what `load_embedder` raises."""
-    from mnemolog.projections.edge_index.migration import models_in
+    from mnemolog.projections.qdrant_edge_index.migration import models_in
 
     return load_indexed(settings, models_in(folder.vectors))
 
 
-def make_lazy_index(folder: Folder, settings: Settings) -> LazyIndex:
+def make_lazy_index(folder: FolderFiles, settings: Settings) -> LazyIndex:
     """Return the model and the index of a folder. They are not loaded yet."""
     if folder.opened_frozen:  # the vector engine writes to its files even to read them
-        from mnemolog.projections.vectors.memory import MemoryVectors
+        from mnemolog.projections.vectors.in_memory import InMemoryVectors
 
-        return LazyIndex(partial(load_for, folder, settings), lambda embedder: MemoryVectors(embedder.dimension))
+        return LazyIndex(partial(load_for, folder, settings), lambda embedder: InMemoryVectors(embedder.dimension))
     return LazyIndex(partial(load_for, folder, settings), partial(open_folder_index, folder))
 
 

@@ -66,14 +66,14 @@ class HelperProcess:
 
 def main() -> None:
     """Hold the folder, unless another process has been faster."""
-    from mnemolog.runtime.data_folder import Folder, SequencingLock
+    from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
 
     request = json.loads(sys.stdin.readline())
     settings = Settings(**{**request["settings"], "data": Path(request["settings"]["data"])})
     if settings.linger:
         _leave_working_folder(settings)
     try:
-        folder = Folder(settings.data)
+        folder = FolderFiles(settings.data)
         if not (lock := SequencingLock(folder)).acquire(LINGERING if settings.linger else ""):
             _report(None)
             return

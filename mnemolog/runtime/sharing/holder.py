@@ -18,8 +18,8 @@ from mnemolog.domain.ports.storage import NOT_LOADED
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.files import FileLock
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import Folder, SequencingLock, check_clock
-from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.data_folder import FolderFiles, SequencingLock, check_clock
+from mnemolog.runtime.embedded.application import EmbeddedApplication
 from mnemolog.runtime.embedded.scrubbing import is_dirty, is_quick
 from mnemolog.runtime.embedded.tenants import choose_tenant
 from mnemolog.runtime.process.threads import open_runner
@@ -61,8 +61,8 @@ class Dispatcher:
     def __init__(
         self,
         settings: Settings,
-        folder: Folder,
-        parts: Parts,
+        folder: FolderFiles,
+        parts: EmbeddedApplication,
         *,
         hand_over: Callable[[], None] | None,
         reserved_for: int | None = None,
@@ -239,7 +239,7 @@ def _cancel_from_any_thread(task: asyncio.Task[Reply]) -> None:
 class HolderThread(threading.Thread):
     """Holds a folder within a program, until it is stopped, a server asks for the folder, or a part fails."""
 
-    def __init__(self, settings: Settings, folder: Folder, lock: SequencingLock, reserved_for: int | None) -> None:
+    def __init__(self, settings: Settings, folder: FolderFiles, lock: SequencingLock, reserved_for: int | None) -> None:
         """The caller has taken `lock`; the thread releases it."""
         super().__init__(name="mnemolog-memory", daemon=True)
         self.folder = folder
@@ -265,7 +265,7 @@ class HolderThread(threading.Thread):
             if self._settings.model and not self.folder.opened_frozen:
                 check_clock(self.folder)
                 self.folder.token_key()  # marks the folder as used, so that the loss of its database is noticed
-            parts = Parts(self._settings, self.folder, signatory)
+            parts = EmbeddedApplication(self._settings, self.folder, signatory)
             parts.on_failure(self.stop)
             with parts, open_runner(lambda: self._loop) as runner:
                 runner.run(self._serve(parts))
@@ -277,7 +277,7 @@ class HolderThread(threading.Thread):
             self._lock.release()
             self._loop.close()
 
-    async def _serve(self, parts: Parts) -> None:
+    async def _serve(self, parts: EmbeddedApplication) -> None:
         async with Dispatcher(
             self._settings, self.folder, parts, hand_over=self.stop, reserved_for=self._reserved_for
         ) as dispatcher:
@@ -289,7 +289,7 @@ class HolderThread(threading.Thread):
 
 
 @contextmanager
-def claim_for_server(settings: Settings, folder: Folder) -> Iterator[None]:
+def claim_for_server(settings: Settings, folder: FolderFiles) -> Iterator[None]:
     """Take the sequencing lock. A program that has it becomes a guest. Raises FolderInUse, Unavailable."""
     lock = SequencingLock(folder)
     precedence = FileLock(folder.path / HANDOVER_LOCK)

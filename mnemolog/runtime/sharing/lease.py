@@ -368,9 +368,9 @@ class _SharedFolder:
             self._hold_here(self._settings, reserved_for)
 
     def _is_frozen(self) -> bool:
-        from mnemolog.runtime.data_folder import Folder
+        from mnemolog.runtime.data_folder import FolderFiles
 
-        return Folder(self._settings.data).is_frozen()
+        return FolderFiles(self._settings.data).is_frozen()
 
     def _start_lingering(self) -> None:
         """Start a holder that outlives this process, unless another program is doing so."""
@@ -386,9 +386,9 @@ class _SharedFolder:
             starting.release()
 
     def _hold_here(self, settings: Settings, reserved_for: int | None) -> None:
-        from mnemolog.runtime.data_folder import Folder, SequencingLock
+        from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
 
-        folder = Folder(settings.data)
+        folder = FolderFiles(settings.data)
         lock = SequencingLock(folder)
         try:
             if not (folder.open_frozen() or lock.acquire()):

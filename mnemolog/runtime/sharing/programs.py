@@ -13,7 +13,7 @@ from functools import cached_property
 
 from mnemolog.domain.aggregates.access import RIGHTS
 from mnemolog.domain.aggregates.message import OwnLearner
-from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.embedded.application import EmbeddedApplication
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.sharing.protocol import Call
 from mnemolog.service.context import Context, Principal
@@ -27,7 +27,7 @@ _UNUSED_SECONDS = 600.0
 class Program:
     """All callers with the same settings. They share one learner, so that none pays for what another is learning."""
 
-    def __init__(self, parts: Parts, named: str, default_usage: str | None) -> None:
+    def __init__(self, parts: EmbeddedApplication, named: str, default_usage: str | None) -> None:
         """`named` has the program's settings as JSON. Without a `default_usage`, that of the server applies."""
         values = json.loads(named or "{}")
         self.used_at = time.monotonic()

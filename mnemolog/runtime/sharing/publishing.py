@@ -11,8 +11,8 @@ from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.topics import COMMANDS
 from mnemolog.producers import Away, Receipt
 from mnemolog.producers.over_kafka import Signs
+from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, bounded, slot_for
 from mnemolog.producers.receipt import Placed
-from mnemolog.producers.wishes import Entropy, PreparedCommand, bounded, slot_for
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.sharing.command_guest import CommandGuest

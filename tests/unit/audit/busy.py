@@ -16,7 +16,7 @@ from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.workers.log.sqlite import SqliteLog, connect
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY, NOON
+from tests.support.given import KEY, NOON
 
 
 class Folder:

@@ -34,8 +34,8 @@ from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY, NOON
 from tests.simulation.clients import Clients
+from tests.support.given import KEY, NOON
 
 
 def make(path: Path, seed: int, rounds: int, before: Callable[[int], None] = lambda _: None) -> None:

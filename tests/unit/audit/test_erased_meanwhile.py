@@ -27,9 +27,9 @@ from mnemolog.projections.projector import project
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY
+from tests.support.given import KEY
+from tests.support.wishes import add_memory, delete_memory
 from tests.unit.audit.busy import Busy, Folder
-from tests.wishes import add_memory, delete_memory
 
 pytestmark = pytest.mark.unit
 

@@ -22,7 +22,7 @@ from mnemolog.audit.proof.signed_heads import HeadKey, new_head
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.audit.verification.chain_walk import ChainCheck
 from mnemolog.domain.values.streams import own_id
-from tests.histories import Told
+from tests.support.histories import Told
 
 pytestmark = pytest.mark.unit
 

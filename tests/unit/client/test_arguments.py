@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 from mnemolog.client import Invalid
-from tests.remembering import opened
+from tests.support.memory_stories import opened
 
 pytestmark = pytest.mark.unit
 

@@ -11,9 +11,9 @@ import pytest
 
 from mnemolog import http_client
 from mnemolog.client import AsyncMemory, Invalid, Memory, NotFound, Unavailable, http_transport
-from tests.certificates import Authority
-from tests.waiting import until
-from tests.web import WebRequest, served
+from tests.support.certificates import Authority
+from tests.support.waiting import until
+from tests.support.web import WebRequest, served
 
 pytestmark = pytest.mark.unit
 _NOTHING = b'{"items": [], "next": null}'

@@ -15,7 +15,7 @@ from mnemolog.cli.main import main
 from mnemolog.client import SpokenIn
 from mnemolog.client.requests import make_request
 from mnemolog.domain.values.ids import slot_of
-from tests.files import find_files
+from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
 QUESTION = "I was diagnosed with lupus."

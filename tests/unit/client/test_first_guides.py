@@ -10,8 +10,8 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.cli.main import main
-from tests import models
-from tests.examples import read_programs, run_program
+from tests.support import models
+from tests.support.examples import read_programs, run_program
 
 pytestmark = pytest.mark.unit
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.remembering import Remembers, opened
+from tests.support.memory_stories import Remembers, opened
 
 pytestmark = pytest.mark.unit
 

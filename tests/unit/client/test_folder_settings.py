@@ -17,9 +17,9 @@ from mnemolog.domain.values.errors import Corrupt
 from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.runtime.settings import environment
 from mnemolog.runtime.sharing import lease
-from tests import models
-from tests.files import read_files
-from tests.waiting import until
+from tests.support import models
+from tests.support.files import read_files
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
 HOLD = "import sys; from mnemolog import Memory; memory = Memory(sys.argv[1]); print(flush=True); sys.stdin.read()"

@@ -8,7 +8,7 @@ from mnemolog import Memory
 from mnemolog.client import TooLarge
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.service import erasure_planner
-from tests.files import find_files
+from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
 SECRET = "zq7hunter2xv"

@@ -18,7 +18,7 @@ from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, Unavailable
 from mnemolog.client.asynchronous import AsyncConversation
 from mnemolog.client.synchronous import Conversation
 from mnemolog.files import FileLock
-from tests.effort import scale_examples
+from tests.support.effort import scale_examples
 
 pytestmark = pytest.mark.unit
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.files import find_files
+from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
 PAGE = (Path(__file__).parents[3] / "docs" / "tutorial.md").read_text("utf-8")

@@ -26,7 +26,7 @@ from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.monitoring.partitions import PartitionMetrics
 from mnemolog.runtime.settings.loading import load
 from mnemolog.runtime.settings.settings import MEANINGS, PREFIX, SECRETS, Settings
-from tests.containers import KAFKA_IMAGE, QDRANT_IMAGE, REDIS_IMAGE
+from tests.support.containers import KAFKA_IMAGE, QDRANT_IMAGE, REDIS_IMAGE
 
 pytestmark = pytest.mark.unit
 ROOT = Path(__file__).parents[3]

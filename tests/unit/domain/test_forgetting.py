@@ -17,8 +17,8 @@ from mnemolog.domain.values.rules import ERASE_LIMIT, Rules
 from mnemolog.domain.values.schema import Payload
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.workers.retention.eraser import ACTOR, proposals
-from tests.given import Story, given
-from tests.wishes import (
+from tests.support.given import Story, given
+from tests.support.wishes import (
     add_memory,
     add_message,
     append_events,

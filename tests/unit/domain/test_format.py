@@ -26,9 +26,9 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command, dump_given
 from mnemolog.domain.values.times import from_text
 from mnemolog.workers.sequencer.state import State
-from tests import wishes
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY
+from tests.support import wishes
+from tests.support.given import KEY
 
 pytestmark = pytest.mark.unit
 

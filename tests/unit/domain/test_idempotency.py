@@ -22,9 +22,9 @@ from mnemolog.domain.values.outcomes import Accepted, Reason
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import DAY
-from tests import wishes
-from tests.given import NOON, Story, given
-from tests.wishes import (
+from tests.support import wishes
+from tests.support.given import NOON, Story, given
+from tests.support.wishes import (
     add_memory,
     add_message,
     add_messages,

@@ -17,9 +17,9 @@ from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import to_text
-from tests.given import NOON
-from tests.publishing import inbox_event
-from tests.signing import ACTOR, AGENT, AUTHORITY, granted
+from tests.support.given import NOON
+from tests.support.publishing import inbox_event
+from tests.support.signing import ACTOR, AGENT, AUTHORITY, granted
 
 pytestmark = pytest.mark.unit
 SIGNED = Rules(signers=("acme",), authorities=(AUTHORITY.public,))

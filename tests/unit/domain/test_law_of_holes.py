@@ -41,9 +41,9 @@ from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
-from tests import wishes
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY, NOON
+from tests.support import wishes
+from tests.support.given import KEY, NOON
 
 pytestmark = pytest.mark.unit
 

@@ -11,8 +11,8 @@ from mnemolog.domain.values.ids import command_id, make_id, proposal_id, slot_of
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import kind_of, own_id, stream, tenant_of
-from tests.given import NOON, given
-from tests.wishes import (
+from tests.support.given import NOON, given
+from tests.support.wishes import (
     add_memory,
     add_message,
     add_messages,

@@ -22,8 +22,8 @@ from mnemolog.workers.sequencer import decide_batch
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY, NOON
-from tests.wishes import (
+from tests.support.given import KEY, NOON
+from tests.support.wishes import (
     add_memory,
     add_message,
     append_events,

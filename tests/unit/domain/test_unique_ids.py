@@ -15,8 +15,8 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.workers.retention.eraser import ACTOR, proposals
-from tests.given import Story, given
-from tests.wishes import (
+from tests.support.given import Story, given
+from tests.support.wishes import (
     add_memory,
     add_message,
     create_session,

@@ -53,7 +53,7 @@ from mnemolog.domain.values.schema import Json, dump_given
 from mnemolog.gateway import Gateway, GatewaySettings, create_app
 from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.projections.provenance import Provenance
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.person_erasure import ErasablePeople
@@ -480,7 +480,7 @@ class Server:
             entropy=self._entropy,
             recorder=recorder,
             people=people or ErasablePeople(bus, MemoryStore()),
-            due=StoreDue(MemoryStore()),
+            due=StoreRetentionIndex(MemoryStore()),
             sweeps=None,
             command_ends=command_ends,
             open_usage=lambda: nullcontext(usage or MemoryUsage()),

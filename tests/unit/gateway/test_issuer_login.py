@@ -11,7 +11,7 @@ import pytest
 
 from mnemolog.runtime.oidc_keys import issuer
 from mnemolog.runtime.settings.settings import Settings
-from tests.issuers import AUDIENCE, CLIENT, SECRET, Issuer, issuing
+from tests.support.issuers import AUDIENCE, CLIENT, SECRET, Issuer, issuing
 from tests.unit.gateway.fakes import NOW, Server
 
 pytestmark = pytest.mark.unit

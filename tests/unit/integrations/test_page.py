@@ -6,8 +6,8 @@ import json
 import pytest
 
 from mnemolog import Memory
-from tests.examples import read_programs, run_program
-from tests.web import served
+from tests.support.examples import read_programs, run_program
+from tests.support.web import served
 
 pytestmark = pytest.mark.unit
 OPENAI, LANGCHAIN, LANGGRAPH, ADK, ADK_WEB, STRANDS, CLAUDE = read_programs("integrations.md")

@@ -16,7 +16,7 @@ from mnemolog.domain.codec import encode_outcome
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.records import Position
 from mnemolog.producers import Away, Invalid, Late, NotAllowed, NotPublished, Publisher, Receipt, TooLarge, over_http
-from mnemolog.producers.http_server import Credentials, HttpServer
+from mnemolog.producers.server_connection import Credentials, ServerConnection
 
 pytestmark = pytest.mark.unit
 Answer = tuple[int, Any]
@@ -318,6 +318,6 @@ def test_a_token_that_has_run_out_is_fetched_anew(fake: Fake) -> None:
 )
 def test_a_credential_that_goes_in_the_clear_is_told(url: str, warned: bool, caplog: pytest.LogCaptureFixture) -> None:
     """To a server that is neither on this machine nor on its network; nothing is sent for that."""
-    HttpServer(url, Credentials(client_id="a", client_secret="hunter2"))
+    ServerConnection(url, Credentials(client_id="a", client_secret="hunter2"))
     assert ("without TLS" in caplog.text) is warned
     assert "hunter2" not in caplog.text

@@ -14,9 +14,9 @@ from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.records import Position
 from mnemolog.producers import ABSENT, Away, Invalid, Late, NotPublished, Placed, Publisher, Receipt
+from mnemolog.producers.prepared_commands import PreparedCommand
 from mnemolog.producers.receipt import Expected
-from mnemolog.producers.wishes import PreparedCommand
-from tests.publishing import InSession
+from tests.support.publishing import InSession
 
 pytestmark = pytest.mark.unit
 SPACE, SESSION = (make_id(1_795_000_000_000_000, 7, bytes(32), n) for n in (0, 1))

@@ -17,8 +17,8 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.producers import Away, Invalid, NotAllowed, Publisher
 from mnemolog.producers.signing import RENEWING, KeyFile, Signer, spoken_as
-from tests.given import NOON
-from tests.signing import ACTOR, AGENT, AUTHORITY, granted
+from tests.support.given import NOON
+from tests.support.signing import ACTOR, AGENT, AUTHORITY, granted
 
 pytestmark = pytest.mark.unit
 

@@ -11,8 +11,8 @@ import pytest
 
 from mnemolog.domain.ports.queries import ConversationSpan, Filter, PageEnd
 from mnemolog.projections.queries import StoreQueries
-from tests import wishes
-from tests.effort import scale_examples
+from tests.support import wishes
+from tests.support.effort import scale_examples
 from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit

@@ -10,7 +10,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
-from tests import wishes
+from tests.support import wishes
 from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit

@@ -16,8 +16,16 @@ from mnemolog.domain.values.view_ops import Op
 from mnemolog.projections.projector import Projector, drop_partial_command
 from mnemolog.projections.views import keys
 from tests.doubles.store import MemoryStore
+from tests.support.wishes import (
+    add_memory,
+    append_events,
+    create_session,
+    create_space,
+    delete_memory,
+    event,
+    update_memory,
+)
 from tests.unit.pipeline import Pipeline
-from tests.wishes import add_memory, append_events, create_session, create_space, delete_memory, event, update_memory
 
 pytestmark = pytest.mark.unit
 

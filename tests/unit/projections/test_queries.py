@@ -22,10 +22,10 @@ from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests import wishes
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
 from tests.doubles.store import MemoryStore
+from tests.support import wishes
 
 pytestmark = pytest.mark.unit
 

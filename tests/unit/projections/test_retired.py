@@ -8,10 +8,10 @@ import pytest
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.projections.people import StorePeople
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.retired import SelectedMemories
-from tests import wishes
-from tests.given import NOON
+from tests.support import wishes
+from tests.support.given import NOON
 from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
@@ -25,7 +25,7 @@ def test_a_late_worker_changes_nothing():
         if removed:
             line.say(wishes.retire_memory(identifier))
         made.append((identifier, user, removed or days == 1))
-    line.now, due = NOON + 2 * DAY, StoreDue(line.store, 4)
+    line.now, due = NOON + 2 * DAY, StoreRetentionIndex(line.store, 4)
 
     async def check():
         for wanted in (Filter(invoker=user, retired=one) for user in (None, "a") for one in (False, True, None)):

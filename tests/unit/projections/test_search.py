@@ -21,13 +21,13 @@ from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors import indexer
 from mnemolog.projections.vectors.freshness import Freshness
+from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
-from mnemolog.projections.vectors.memory import MemoryVectors
 from mnemolog.projections.views import keys as names
-from tests import wishes
 from tests.doubles.log import MemoryLog
 from tests.doubles.store import MemoryStore
-from tests.given import Story, given
+from tests.support import wishes
+from tests.support.given import Story, given
 
 pytestmark = pytest.mark.unit
 
@@ -51,7 +51,7 @@ class Bench:
     """Memories in views and vectors, and a search over them; `at` is how far the index has come."""
 
     store: MemoryStore = field(default_factory=MemoryStore)
-    vectors: MemoryVectors = field(default_factory=lambda: MemoryVectors(2))
+    vectors: InMemoryVectors = field(default_factory=lambda: InMemoryVectors(2))
     waits: list[tuple[int, int]] = field(default_factory=list)
     at: int = 1_000_000
     offset: int = 0
@@ -247,7 +247,7 @@ class Plant:
     embedder: Any = field(default_factory=Directions)
     log: Any = field(default_factory=Facts)
     store: MemoryStore = field(default_factory=MemoryStore)
-    vectors: MemoryVectors = field(default_factory=lambda: MemoryVectors(2))
+    vectors: InMemoryVectors = field(default_factory=lambda: InMemoryVectors(2))
 
     def __post_init__(self) -> None:
         """Put the indexer to work."""
@@ -556,7 +556,7 @@ def test_a_memory_that_changes_while_it_is_looked_up_is_not_missing(change: Any)
     """The views are read before the change and the index after it; a strict search must not take that for a loss."""
     plant, story = Plant(), given()
 
-    class ChangingVectors(MemoryVectors):
+    class ChangingVectors(InMemoryVectors):
         async def search(self, *arguments: Any) -> Sequence[VectorHit]:
             plant.log.tell(story.when(lambda s: change(s.id("memory", 0))))
             await plant.wait_indexed()
@@ -614,7 +614,7 @@ async def test_an_index_is_not_behind_by_the_marker_at_the_end_of_the_log():
     await log.take(0)
     await log.commit(0, Transaction(START, "", control=True))
     await store.apply(0, 0, (), Checkpoint(await log.end(0), START))
-    indexer = Indexer(log, store, MemoryVectors(2), Directions())
+    indexer = Indexer(log, store, InMemoryVectors(2), Directions())
     while await indexer.step():
         pass
     assert (indexer.offset, indexer.behind) == (2, 0)

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from mnemolog.projections.edge_index.index import ReadWriteLock
+from mnemolog.projections.qdrant_edge_index.index import ReadWriteLock
 
 pytestmark = pytest.mark.unit
 

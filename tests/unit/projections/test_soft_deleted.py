@@ -20,9 +20,8 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.snapshot import MemorySnapshot
 from tests.doubles.store import MemoryStore
-from tests.given import KEY
-from tests.unit.pipeline import Pipeline
-from tests.wishes import (
+from tests.support.given import KEY
+from tests.support.wishes import (
     append_events,
     change,
     create_session,
@@ -33,6 +32,7 @@ from tests.wishes import (
     update_events,
     update_session,
 )
+from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 

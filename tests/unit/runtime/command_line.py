@@ -16,7 +16,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
@@ -43,14 +43,14 @@ def made(said: Said) -> dict[str, Any]:
 
 def begin(data: Path) -> None:
     """Make an empty log, as a server does at its first start."""
-    asyncio.run(Folder(data).log().close())
+    asyncio.run(FolderFiles(data).log().close())
 
 
 def bring(data: Path, command: Command) -> None:
     """Put a command in the folder's log, for the next command that writes to decide."""
 
     async def append() -> None:
-        log = Folder(data).log()
+        log = FolderFiles(data).log()
         _, following = await log.bounds(0)
         identifier = f"command-{following}"
         slot = slot_of_command("acme", identifier, command) or 0
@@ -65,7 +65,7 @@ def cut_short(data: Path) -> None:
     """Have what was brought decided and shown by a server that is killed before its eraser proposes anything."""
 
     async def decide() -> None:
-        folder = Folder(data)
+        folder = FolderFiles(data)
         log, state, store = folder.log(), folder.connection(), SqliteStore(folder.connection)
         sequencing, projector = (
             SequencerLoop(log, lambda: SqliteSnapshot(state, Rules()), Rules()),
@@ -87,7 +87,7 @@ def facts(data: Path) -> list[FactRecord]:
     """Return the folder's facts."""
 
     async def read() -> list[FactRecord]:
-        log = Folder(data).log()
+        log = FolderFiles(data).log()
         records = await log.facts(0, 0, 1_000)
         await log.close()
         return list(records)

@@ -18,10 +18,10 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.runtime.distributed import sequencing as role
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests import wishes
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY, NOON
+from tests.support import wishes
+from tests.support.given import KEY, NOON
 
 pytestmark = pytest.mark.unit
 

@@ -15,10 +15,10 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.runtime import data_folder as folders
-from mnemolog.runtime.data_folder import Folder, SequencingLock
+from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
 from mnemolog.runtime.embedded.log_loop import LogLoop
-from tests import wishes
 from tests.simulation import invariants
+from tests.support import wishes
 
 pytestmark = pytest.mark.unit
 
@@ -50,7 +50,7 @@ def test_guarantee_4_a_clock_set_back_an_hour_loses_and_confuses_nothing(
         assert landed(won).time > landed(after).time
         assert isinstance(lost.result, Rejected)
         assert lost.result.reason is Reason.STALE_EVENT
-        log = Folder(data).log()
+        log = FolderFiles(data).log()
         invariants.sound(await invariants.read(log), whole=True)
         await log.close()
 
@@ -70,7 +70,7 @@ async def sent(data: Path, command: Command) -> str:
 
 async def told(data: Path, command: Command, key: str = "") -> Outcome:
     """Start a server's core on the folder, send it a command, stop it; return the outcome."""
-    folder = Folder(data)
+    folder = FolderFiles(data)
     with SequencingLock(folder):
         core = LogLoop(folder, Rules())
         core.start()

@@ -9,12 +9,12 @@ import pytest
 
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import DAY
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.process.clock import now
-from tests import wishes
+from tests.support import wishes
+from tests.support.waiting import until
 from tests.unit.runtime.command_line import bring
-from tests.waiting import until
 
 pytestmark = pytest.mark.unit
 
@@ -26,9 +26,9 @@ def test_old_commands_go_some_at_a_time_until_the_newest(data: Path, monkeypatch
         back.setattr("mnemolog.runtime.data_folder.now", lambda: now() - 2 * DAY)
         for n in range(5):
             bring(data, wishes.add_memory(f"text {n}"))
-    core = LogLoop(Folder(data), Rules(), command_days=1)
+    core = LogLoop(FolderFiles(data), Rules(), command_days=1)
     core.start()
-    log = Folder(data).log()
+    log = FolderFiles(data).log()
     try:
         until(lambda: asyncio.run(log.bounds(0)) == (4, 5))
     finally:

@@ -16,7 +16,7 @@ import pytest
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.records import CommandRecord
-from mnemolog.runtime.data_folder import Folder, SequencingLock
+from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
 
 pytestmark = pytest.mark.unit
 
@@ -28,7 +28,7 @@ sys.stdin.read()
 """
 
 
-def other_process(folder: Folder) -> subprocess.Popen[str]:
+def other_process(folder: FolderFiles) -> subprocess.Popen[str]:
     """Start a process that takes the folder's lock, and holds it until its input ends; it ends at once if it cannot."""
     command = [sys.executable, "-c", _HOLD, str(folder.path / "sequencing.lock")]
     pipe = subprocess.PIPE
@@ -37,7 +37,7 @@ def other_process(folder: Folder) -> subprocess.Popen[str]:
 
 def test_the_lock_has_one_holder(tmp_path: Path) -> None:
     """A second holder is refused, in this process too, until the first lets go."""
-    folder = Folder(tmp_path)
+    folder = FolderFiles(tmp_path)
     first, second = SequencingLock(folder), SequencingLock(folder)
     assert first.acquire()
     assert not second.acquire()
@@ -50,7 +50,7 @@ def test_the_lock_has_one_holder(tmp_path: Path) -> None:
 
 def test_another_process_is_refused(tmp_path: Path) -> None:
     """What this process holds, no other can take."""
-    folder = Folder(tmp_path)
+    folder = FolderFiles(tmp_path)
     with SequencingLock(folder), other_process(folder) as process:
         assert process.communicate()[0] == ""
     assert process.returncode == 1
@@ -58,7 +58,7 @@ def test_another_process_is_refused(tmp_path: Path) -> None:
 
 def test_the_lock_goes_with_its_process(tmp_path: Path) -> None:
     """However the other process ends, its lock is free then: no stale file keeps a server from starting."""
-    folder = Folder(tmp_path)
+    folder = FolderFiles(tmp_path)
     with other_process(folder) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "held\n"
@@ -72,7 +72,7 @@ def test_the_lock_goes_with_its_process(tmp_path: Path) -> None:
 
 def test_a_refused_server_is_told_what_to_do(tmp_path: Path) -> None:
     """The error names the folder and the option; the holder keeps the lock, and lets go at its end."""
-    folder = Folder(tmp_path)
+    folder = FolderFiles(tmp_path)
     with SequencingLock(folder):
         with (
             pytest.raises(Unavailable, match=f"runs on the data folder {tmp_path};.*--data"),
@@ -88,14 +88,14 @@ def test_the_key_is_its_owners_and_stays(tmp_path: Path) -> None:
     """32 bytes, mode 0600 whatever the umask, the same at every start, another in every folder."""
     before = os.umask(0)
     try:
-        key = Folder(tmp_path / "a").token_key()
+        key = FolderFiles(tmp_path / "a").token_key()
     finally:
         os.umask(before)
     path = tmp_path / "a" / "token.key"
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert len(key) == 32
-    assert Folder(tmp_path / "a").token_key() == key == path.read_bytes()
-    assert Folder(tmp_path / "b").token_key() != key
+    assert FolderFiles(tmp_path / "a").token_key() == key == path.read_bytes()
+    assert FolderFiles(tmp_path / "b").token_key() != key
     assert [entry.name for entry in (tmp_path / "a").iterdir()] == ["token.key"]
 
 
@@ -108,16 +108,16 @@ def test_a_key_is_never_cut_short(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     with monkeypatch.context() as patch:
         patch.setattr("mnemolog.runtime.data_folder.secrets.token_bytes", dies)
         with pytest.raises(KeyboardInterrupt):
-            Folder(tmp_path).token_key()
+            FolderFiles(tmp_path).token_key()
     assert not (tmp_path / "token.key").exists()
-    assert len(Folder(tmp_path).token_key()) == 32
+    assert len(FolderFiles(tmp_path).token_key()) == 32
 
 
 def test_the_folder_is_made_where_there_is_none(tmp_path: Path) -> None:
     """With the folders above it; one that is there is taken as it is."""
     deep = tmp_path / "a" / "b"
-    assert Folder(deep).database == deep / "mnemolog.db"
-    assert Folder(deep).path.is_dir()
+    assert FolderFiles(deep).database == deep / "mnemolog.db"
+    assert FolderFiles(deep).path.is_dir()
 
 
 def test_a_folder_that_cannot_be_is_named(tmp_path: Path) -> None:
@@ -126,14 +126,14 @@ def test_a_folder_that_cannot_be_is_named(tmp_path: Path) -> None:
     file.write_text("no folder")
     for path in (file, file / "below"):
         with pytest.raises(Unavailable, match=f"the data folder {path} cannot be made.*--data"):
-            Folder(path)
+            FolderFiles(path)
 
 
 def test_a_folder_that_is_written_to_is_not_taken_for_one_cut_short(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What its server commits while it is measured lies in the write-ahead log, and not yet in the file."""
-    folder = Folder(tmp_path)
+    folder = FolderFiles(tmp_path)
     server = folder.log()
     with closing(folder.connection()) as database:
         database.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
@@ -150,7 +150,7 @@ def test_a_folder_that_is_written_to_is_not_taken_for_one_cut_short(
 
 def test_a_folder_that_cannot_be_written_is_named(tmp_path: Path) -> None:
     """Where the system refuses the lock or the key, for whatever reason, a sentence says what to look at."""
-    folder = Folder(tmp_path / "data")
+    folder = FolderFiles(tmp_path / "data")
     folder.path.rmdir()  # as root, nothing else is refused
     for write in (SequencingLock(folder).acquire, folder.token_key):
         with pytest.raises(Unavailable, match=rf"the data folder {folder.path} cannot be written .*check its owner"):
@@ -161,8 +161,8 @@ def test_what_is_no_database_is_named(tmp_path: Path) -> None:
     """A folder in its place is said to be unwritable, foreign bytes to be none of ours."""
     (tmp_path / "a" / "mnemolog.db").mkdir(parents=True)
     with pytest.raises(Unavailable, match=r"the data folder .* cannot be written"):
-        Folder(tmp_path / "a").log()
-    folder = Folder(tmp_path / "b")
+        FolderFiles(tmp_path / "a").log()
+    folder = FolderFiles(tmp_path / "b")
     folder.database.write_bytes(b"these are no pages of SQLite" * 99)
     with pytest.raises(Corrupt, match=r"mnemolog\.db cannot be read as a mnemolog database"):
         folder.log()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import wishes
+from tests.support import wishes
 from tests.unit.runtime.command_line import Run, bring
 from tests.unit.runtime.commands.test_backup import decided
 

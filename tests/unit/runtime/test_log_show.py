@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.wishes import add_memory, delete_memory, update_memory
 from tests.unit.runtime.command_line import Run, begin, bring, facts, made
-from tests.wishes import add_memory, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 

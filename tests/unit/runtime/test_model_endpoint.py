@@ -17,10 +17,10 @@ from mnemolog.runtime import model_endpoint
 from mnemolog.runtime.model_endpoint import ModelEndpoint, NoReply
 from mnemolog.runtime.search import endpoint as embeddings
 from mnemolog.runtime.search import index_thread
-from tests import models
-from tests.certificates import Authority
-from tests.waiting import until
-from tests.web import served
+from tests.support import models
+from tests.support.certificates import Authority
+from tests.support.waiting import until
+from tests.support.web import served
 
 pytestmark = pytest.mark.unit
 

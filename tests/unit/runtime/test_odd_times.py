@@ -17,9 +17,9 @@ from mnemolog.domain.codec import command_headers, command_value
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.records import CommandRecord
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.process import clock
-from tests import wishes
+from tests.support import wishes
 
 pytestmark = pytest.mark.unit
 
@@ -119,7 +119,7 @@ def test_such_times_that_an_earlier_release_has_stored_are_readable(tmp_path: Pa
         for created in UNWRITABLE
         for kind, target, part in kinds
     ]
-    log = Folder(tmp_path).log()
+    log = FolderFiles(tmp_path).log()
     asyncio.run(log.append(0, records))
     asyncio.run(log.close())
     with Memory(tmp_path) as memory:

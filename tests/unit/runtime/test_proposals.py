@@ -15,11 +15,11 @@ from mnemolog.domain.values.ids import make_id, slot_in
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
-from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.embedded import inbox
+from mnemolog.runtime.data_folder import FolderFiles
+from mnemolog.runtime.embedded import pending_commands
 from mnemolog.runtime.embedded.log_loop import LogLoop
-from tests import wishes
-from tests.given import NOON
+from tests.support import wishes
+from tests.support.given import NOON
 
 pytestmark = pytest.mark.unit
 
@@ -45,7 +45,7 @@ def place(outcome: Outcome) -> int:
 @pytest.fixture
 def core(tmp_path: Path) -> LogLoop:
     """Return a core that has not begun: what is said to it waits."""
-    return LogLoop(Folder(tmp_path), Rules())
+    return LogLoop(FolderFiles(tmp_path), Rules())
 
 
 def test_a_user_comes_before_proposals_that_wait(core: LogLoop) -> None:
@@ -74,7 +74,7 @@ def test_proposals_have_their_share_while_users_write_all_the_time(
     core: LogLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A few in each round, or what is due would be put off for ever."""
-    monkeypatch.setattr(inbox, "_BATCH_COMMANDS", 20)
+    monkeypatch.setattr(pending_commands, "_BATCH_COMMANDS", 20)
 
     async def story() -> None:
         waiting = asyncio.ensure_future(

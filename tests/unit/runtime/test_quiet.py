@@ -14,7 +14,7 @@ from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY, NOON
+from tests.support.given import KEY, NOON
 
 pytestmark = pytest.mark.unit
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from mnemolog import Memory
-from tests.files import find_files
 from tests.golden.make_backup import BACKUPS
+from tests.support.files import find_files
 from tests.unit.runtime.command_line import Run
 
 pytestmark = pytest.mark.unit

@@ -11,8 +11,8 @@ import pytest
 
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.workers.log.sqlite import SqliteLog
-from tests import wishes
 from tests.golden.make_folder import FOLDERS, UNDECIDED
+from tests.support import wishes
 from tests.unit.audit import scenes
 from tests.unit.runtime.command_line import Run, bring
 

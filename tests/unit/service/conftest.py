@@ -7,8 +7,8 @@ import uuid
 import pytest
 
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.data_folder import FolderFiles
+from mnemolog.runtime.embedded.application import EmbeddedApplication
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.models import dump_result
@@ -17,7 +17,7 @@ from mnemolog.service.models import dump_result
 @pytest.fixture(scope="module")
 def parts(tmp_path_factory):
     settings = Settings(data=tmp_path_factory.mktemp("service"), model="hashing", no_auth=True, tenant_rate=0)
-    with Parts(settings, Folder(settings.data), Signatory(settings)) as running:
+    with EmbeddedApplication(settings, FolderFiles(settings.data), Signatory(settings)) as running:
         yield running
 
 

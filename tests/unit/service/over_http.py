@@ -6,8 +6,8 @@ from contextlib import contextmanager
 import httpx
 
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.data_folder import FolderFiles
+from mnemolog.runtime.embedded.application import EmbeddedApplication
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.context import OPERATOR, Context, Principal
 
@@ -36,7 +36,7 @@ class App:
 @contextmanager
 def open_app(folder):
     settings = Settings(data=folder, model="hashing", tenant_rate=0)
-    with Parts(settings, Folder(folder), Signatory(settings)) as parts, asyncio.Runner() as runner:
+    with EmbeddedApplication(settings, FolderFiles(folder), Signatory(settings)) as parts, asyncio.Runner() as runner:
         yield App(parts, runner.run)
 
 

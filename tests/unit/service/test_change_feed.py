@@ -13,8 +13,7 @@ from mnemolog.domain.ports.audit import InvalidQuestion
 from mnemolog.domain.ports.changes import ChangeFilter
 from mnemolog.domain.values.rules import ERASE_LIMIT
 from mnemolog.service.change_feed import LogChanges
-from tests.unit.pipeline import Pipeline
-from tests.wishes import (
+from tests.support.wishes import (
     add_memory,
     add_message,
     append_events,
@@ -27,6 +26,7 @@ from tests.wishes import (
     event,
     update_memory,
 )
+from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 ACME = ChangeFilter("acme")

@@ -11,10 +11,10 @@ from mnemolog.service.bus import propose_each
 from mnemolog.service.erasure import ErasureRequest
 from mnemolog.service.errors import ServiceError
 from mnemolog.workers.retention.eraser import proposals
-from tests import wishes
 from tests.doubles.usage import MemoryUsage
 from tests.erasure.services import make_context, make_services
-from tests.given import NOON
+from tests.support import wishes
+from tests.support.given import NOON
 from tests.unit.gateway.native.test_people import Town
 
 pytestmark = pytest.mark.unit

@@ -17,14 +17,14 @@ from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import NoIndex
 from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import Folder
-from mnemolog.runtime.embedded.parts import Parts
+from mnemolog.runtime.data_folder import FolderFiles
+from mnemolog.runtime.embedded.application import EmbeddedApplication
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service import undo, undo_selection
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.token_budget import TokenBudget
-from tests import models
+from tests.support import models
 
 pytestmark = pytest.mark.unit
 
@@ -44,7 +44,7 @@ def model(served):
 def parts(tmp_path_factory, served):
     data = tmp_path_factory.mktemp("learning")
     settings = Settings(data=data, model="hashing", no_auth=True, extract_url=served.url, extract_model="small")
-    with Parts(settings, Folder(data), Signatory(settings)) as running:
+    with EmbeddedApplication(settings, FolderFiles(data), Signatory(settings)) as running:
         yield running
 
 

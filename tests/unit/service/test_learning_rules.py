@@ -13,9 +13,9 @@ from mnemolog.cli.main import main
 from mnemolog.client import MnemologError, Unavailable
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import EnvelopeFactory
-from tests import models
-from tests.examples import fill_in, read_programs, run_program
-from tests.waiting import until
+from tests.support import models
+from tests.support.examples import fill_in, read_programs, run_program
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
 

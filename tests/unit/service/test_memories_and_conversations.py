@@ -1,4 +1,4 @@
-"""Rights, repeats and limits. The ordinary stories are in `tests/remembering.py`."""
+"""Rights, repeats and limits. The ordinary stories are in `tests/support/memory_stories.py`."""
 
 import json
 from datetime import UTC, datetime

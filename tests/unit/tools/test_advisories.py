@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from deploy.stack.kafka import free_port
-from tests.web import WebRequest, served
+from tests.support.web import WebRequest, served
 from tools.advisories import main, pins
 
 pytestmark = pytest.mark.unit

@@ -14,7 +14,7 @@ FORMATS = (
 )
 
 
-class Reader(Protocol):
+class FormatReader(Protocol):
     """A format whose records are complete by themselves."""
 
     def accepts(self, record: Fields) -> bool:
@@ -44,3 +44,6 @@ class TranscriptReader(RowReader, Protocol):
     def begins(self, record: Fields) -> bool:
         """Tell whether a record is such a header."""
         ...
+
+
+Reader = FormatReader  # its released name

@@ -13,10 +13,8 @@ import pytest
 
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.domain.values.times import to_text
-from tests.given import NOON
-from tests.unit.gateway.native.test_audit import got, served
-from tests.unit.pipeline import Pipeline
-from tests.wishes import (
+from tests.support.given import NOON
+from tests.support.wishes import (
     add_memory,
     add_message,
     append_events,
@@ -28,6 +26,8 @@ from tests.wishes import (
     event,
     update_memory,
 )
+from tests.unit.gateway.native.test_audit import got, served
+from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 LIMIT = 50

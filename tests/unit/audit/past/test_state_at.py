@@ -15,10 +15,9 @@ from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.projector import Projector, project
 from tests.doubles.store import MemoryStore
-from tests.given import NOON
-from tests.histories import Told
-from tests.unit.pipeline import Pipeline
-from tests.wishes import (
+from tests.support.given import NOON
+from tests.support.histories import Told
+from tests.support.wishes import (
     add_memory,
     add_message,
     append_events,
@@ -31,6 +30,7 @@ from tests.wishes import (
     erase_range,
     update_memory,
 )
+from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 

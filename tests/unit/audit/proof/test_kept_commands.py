@@ -13,8 +13,7 @@ from mnemolog.domain.values.records import Transaction
 from mnemolog.domain.values.streams import stream
 from mnemolog.domain.values.times import DAY
 from tests.doubles.log import MemoryLog
-from tests.unit.pipeline import Pipeline
-from tests.wishes import (
+from tests.support.wishes import (
     add_memory,
     add_message,
     append_events,
@@ -30,6 +29,7 @@ from tests.wishes import (
     update_events,
     update_memory,
 )
+from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 

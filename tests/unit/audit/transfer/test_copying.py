@@ -18,10 +18,10 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY, NOON
-from tests.histories import Told
+from tests.support.given import KEY, NOON
+from tests.support.histories import Told
+from tests.support.wishes import add_memory
 from tests.system.sequencers import envelope
-from tests.wishes import add_memory
 
 pytestmark = pytest.mark.unit
 

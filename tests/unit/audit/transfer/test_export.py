@@ -26,8 +26,8 @@ from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY, NOON
-from tests.histories import Told
+from tests.support.given import KEY, NOON
+from tests.support.histories import Told
 
 pytestmark = pytest.mark.unit
 

@@ -20,10 +20,10 @@ from mnemolog.workers.log.sqlite import connect
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY
+from tests.support.given import KEY
+from tests.support.wishes import add_memory, delete_memory, update_memory
 from tests.unit.audit import scenes
 from tests.unit.audit.busy import Busy, Folder
-from tests.wishes import add_memory, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 

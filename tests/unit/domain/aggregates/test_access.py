@@ -18,8 +18,8 @@ from mnemolog.domain.aggregates.access import (
 from mnemolog.domain.aggregates.state import AccessState
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.outcomes import Reason
-from tests.given import given
-from tests.wishes import SHA, create_client, create_key, create_token, revoke_client, revoke_key, revoke_token
+from tests.support.given import given
+from tests.support.wishes import SHA, create_client, create_key, create_token, revoke_client, revoke_key, revoke_token
 
 pytestmark = pytest.mark.unit
 

@@ -10,8 +10,8 @@ from pydantic import ValidationError
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryErased, MemoryUpdated
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.outcomes import Reason, Rejected
-from tests.given import Story, given
-from tests.wishes import add_memory, delete_memory, erase_owner, erase_range, put_memory, update_memory
+from tests.support.given import Story, given
+from tests.support.wishes import add_memory, delete_memory, erase_owner, erase_range, put_memory, update_memory
 
 pytestmark = pytest.mark.unit
 

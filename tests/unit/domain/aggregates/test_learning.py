@@ -9,8 +9,8 @@ from mnemolog.domain.erasure.ranges import Erase, EraseRange
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.rules import WORK_LIMIT, Rules
 from mnemolog.domain.values.times import DAY, to_text
-from tests import wishes
-from tests.given import NOON, given
+from tests.support import wishes
+from tests.support.given import NOON, given
 
 pytestmark = pytest.mark.unit
 

@@ -16,8 +16,8 @@ from mnemolog.domain.aggregates.session import (
 from mnemolog.domain.aggregates.strategy import ExtractionCompleted, StrategyRearmed
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import SECOND, to_text
-from tests.given import NOON, Story, given
-from tests.wishes import (
+from tests.support.given import NOON, Story, given
+from tests.support.wishes import (
     append_events,
     change,
     complete_extraction,

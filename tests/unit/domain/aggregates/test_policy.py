@@ -8,8 +8,8 @@ from pydantic import ValidationError
 from mnemolog.domain.aggregates.policy import RetentionSet
 from mnemolog.domain.aggregates.state import PolicyState
 from mnemolog.domain.values.ids import slot_of
-from tests.given import given
-from tests.wishes import set_retention
+from tests.support.given import given
+from tests.support.wishes import set_retention
 
 pytestmark = pytest.mark.unit
 

@@ -20,8 +20,8 @@ from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import to_text
-from tests.given import NOON, Story, given
-from tests.wishes import (
+from tests.support.given import NOON, Story, given
+from tests.support.wishes import (
     append_events,
     change,
     create_session,

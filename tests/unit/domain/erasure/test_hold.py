@@ -8,9 +8,8 @@ import pytest
 
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.outcomes import Reason
-from tests.given import NOON
-from tests.unit.pipeline import Pipeline
-from tests.wishes import (
+from tests.support.given import NOON
+from tests.support.wishes import (
     add_memory,
     add_message,
     close_person,
@@ -28,6 +27,7 @@ from tests.wishes import (
     hold_person,
     update_memory,
 )
+from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 OWNER = slot_of("acme", "bot", "ann")

@@ -20,8 +20,8 @@ from mnemolog.domain.values.rules import ERASE_LIMIT
 from mnemolog.domain.values.streams import fact_key, own_id
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot
-from tests.given import KEY, Story, given
-from tests.wishes import (
+from tests.support.given import KEY, Story, given
+from tests.support.wishes import (
     add_memory,
     add_message,
     append_events,

@@ -18,8 +18,8 @@ from mnemolog.domain.integrity.canonical_json import (
     loads,
     text,
 )
-from tests.effort import scale_examples
-from tests.wishes import add_memory
+from tests.support.effort import scale_examples
+from tests.support.wishes import add_memory
 
 pytestmark = pytest.mark.unit
 

@@ -19,7 +19,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway.auth.oidc import actor, claim
 from mnemolog.runtime.oidc_keys import IssuerKeys, issuer, select_usable_keys
 from mnemolog.runtime.settings.settings import Settings
-from tests.issuers import AUDIENCE, Issuer, issuing
+from tests.support.issuers import AUDIENCE, Issuer, issuing
 from tests.unit.gateway.fakes import NOW, Server
 
 pytestmark = pytest.mark.unit

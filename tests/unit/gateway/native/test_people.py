@@ -16,10 +16,7 @@ from mnemolog.projections.people import StorePeople
 from mnemolog.runtime.retention.people import PeopleUpkeep
 from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.person_erasure import ErasablePeople
-from tests.unit.gateway.fakes import API_TOKEN, Server, World, client_row, sha256, token_row
-from tests.unit.gateway.native.test_audit import audits_of
-from tests.unit.pipeline import Pipeline
-from tests.wishes import (
+from tests.support.wishes import (
     add_memory,
     add_message,
     append_events,
@@ -37,6 +34,9 @@ from tests.wishes import (
     update_session,
     update_space,
 )
+from tests.unit.gateway.fakes import API_TOKEN, Server, World, client_row, sha256, token_row
+from tests.unit.gateway.native.test_audit import audits_of
+from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 

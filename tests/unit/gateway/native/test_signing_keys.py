@@ -9,7 +9,7 @@ import pytest
 from mnemolog.domain.integrity.signatures import AHEAD, SigningKey, read_grant, renewal_message
 from mnemolog.domain.ports.queries import KeyRow
 from mnemolog.domain.values.times import DAY, to_text
-from tests.signing import ACTOR, AGENT, granted
+from tests.support.signing import ACTOR, AGENT, granted
 from tests.unit.gateway.fakes import NOW, Server, World
 
 pytestmark = pytest.mark.unit

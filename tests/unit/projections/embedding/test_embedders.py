@@ -17,7 +17,7 @@ from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, folder_of
 from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.projections.embedding.torch_model import HashingEmbedder, SentenceTransformerEmbedder
-from tests.waiting import until
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -16,7 +16,6 @@ import numpy as np
 import pytest
 
 from mnemolog.domain.ports.storage import Embedder, Point, Scope
-from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.embedding import minilm, model_hub, prepared_models, torch_export
 from mnemolog.projections.embedding.encoding import encode
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, folder_of
@@ -31,6 +30,7 @@ from mnemolog.projections.embedding.onnx_model import (
 from mnemolog.projections.embedding.prepared_models import folder_for, load, prepare, refusal
 from mnemolog.projections.embedding.torch_export import UnexportableError, samples
 from mnemolog.projections.embedding.torch_model import SentenceTransformerEmbedder
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 
 pytestmark = pytest.mark.unit
 

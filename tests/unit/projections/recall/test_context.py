@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from mnemolog.projections.recall.context import Candidates, Line, pack_context
+from mnemolog.projections.recall.context import Candidates, ContextLine, pack_context
 
 pytestmark = pytest.mark.unit
 PIECES = [
@@ -30,7 +30,7 @@ LEAST_TOKENS = re.compile(r"'(?:[sdmt]|ll|ve|re)|[^\r\n\w]?[^\W\d]+|\d{1,3}| ?[^
 
 
 def make_lines(speaker, texts, **fields):
-    return [Line(f"{speaker}{n}", n, n, speaker, text, -n / 100, **fields) for n, text in enumerate(texts)]
+    return [ContextLine(f"{speaker}{n}", n, n, speaker, text, -n / 100, **fields) for n, text in enumerate(texts)]
 
 
 def pack(budget, query="tea", **lines):

@@ -8,10 +8,10 @@ import pytest
 
 from mnemolog.domain.ports.audit import ignore_progress
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.projections.vectors.memory import MemoryVectors
+from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.reindexing import Index, Reindexer
+from tests.support.wishes import add_memory, delete_memory, update_memory
 from tests.unit.pipeline import Pipeline
-from tests.wishes import add_memory, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 
@@ -23,7 +23,7 @@ def test_what_is_written_meanwhile_is_not_held_against_a_new_index() -> None:
     plant.say(update_memory(edited, content="the last word"))
     plant.project()
     work = Reindexer(plant.log, plant.store, 1, ignore_progress, 0)
-    new = Index(MemoryVectors(embedder.dimension), embedder)
+    new = Index(InMemoryVectors(embedder.dimension), embedder)
     asyncio.run(work.fill(new))
     plant.say(update_memory(changing, content="coffee"), delete_memory(going))
     plant.say(*(add_memory(f"note {number}") for number in range(50)))
@@ -38,7 +38,7 @@ def test_a_text_that_many_memories_have_is_found() -> None:
     plant.say(*[add_memory("likes tea")] * 30)
     plant.project()
     work = Reindexer(plant.log, plant.store, 1, ignore_progress, 0)
-    new = Index(MemoryVectors(embedder.dimension), embedder)
+    new = Index(InMemoryVectors(embedder.dimension), embedder)
     asyncio.run(work.fill(new))
     compared = asyncio.run(work.compare(new, None))
     assert compared.found == compared.asked > 10

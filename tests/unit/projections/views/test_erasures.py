@@ -16,8 +16,8 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.views import keys
 from mnemolog.workers.retention.eraser import ACTOR, proposals
 from tests.doubles.store import MemoryStore
-from tests.given import Story, given
-from tests.wishes import (
+from tests.support.given import Story, given
+from tests.support.wishes import (
     add_memory,
     add_message,
     append_events,

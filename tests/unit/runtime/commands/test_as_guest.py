@@ -9,16 +9,16 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.runtime.connection import connect
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.scrubbing import is_dirty
 from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.erasure import Erasures
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.services import find_signature
-from tests.files import read_files
+from tests.support.files import read_files
+from tests.support.waiting import until
 from tests.unit.runtime.command_line import facts, made
-from tests.waiting import until
 
 pytestmark = pytest.mark.unit
 
@@ -132,9 +132,9 @@ def test_an_interrupted_command_leaves_the_rest_of_its_erasure_to_the_next(run, 
 
     with pytest.raises(KeyboardInterrupt):
         asyncio.run(work())
-    assert is_dirty(Folder(data))
+    assert is_dirty(FolderFiles(data))
     assert run("people", "list") == (0, "", "")
-    assert not is_dirty(Folder(data))
+    assert not is_dirty(FolderFiles(data))
     assert b"gout" not in read_folder(data)
 
 

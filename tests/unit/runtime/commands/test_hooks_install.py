@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.sandbox import MNEMOLOG, Sandbox
+from tests.support.sandbox import MNEMOLOG, Sandbox
 
 pytestmark = pytest.mark.unit
 

@@ -18,10 +18,10 @@ from mnemolog.producers.signing import KeyFile
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
-from tests.given import NOON
-from tests.signing import AUTHORITY, OTHER_AUTHORITY
+from tests.support.given import NOON
+from tests.support.signing import AUTHORITY, OTHER_AUTHORITY
+from tests.support.wishes import add_memory, delete_memory
 from tests.unit.runtime.command_line import Run, bring, facts, made
-from tests.wishes import add_memory, delete_memory
 
 pytestmark = pytest.mark.unit
 

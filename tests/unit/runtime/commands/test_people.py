@@ -12,9 +12,9 @@ import pytest
 from mnemolog.audit.proof.signed_heads import HeadKey
 from mnemolog.audit.verifier import main as verify
 from mnemolog.domain.ports.usage import UsageRecord, UsageScope
-from mnemolog.runtime.data_folder import Folder
-from tests import wishes
-from tests.given import NOON
+from mnemolog.runtime.data_folder import FolderFiles
+from tests.support import wishes
+from tests.support.given import NOON
 from tests.unit.runtime.command_line import Run, bring
 from tests.unit.runtime.commands.test_backup import decided, files_with, ids
 
@@ -47,7 +47,7 @@ def year(run: Run, data: Path) -> Path:
 
 async def searched(data: Path) -> None:
     """Keep in the usage log what somebody has searched about her."""
-    usage = Folder(data).usage()
+    usage = FolderFiles(data).usage()
     scope = UsageScope("planner", NAME)
     await usage.write([UsageRecord("k", "acme", "client/x", "search", scope, NOON, NOON, 1, 1, (f"{SECRET}?",))])
     await usage.write([UsageRecord("l", "acme", "client/x", "list", UsageScope(None, NAME), NOON, NOON, 1, 1)])

@@ -15,8 +15,8 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.domain.erasure.ranges import Erase, ThingTarget
-from tests import models, wishes
-from tests.files import find_files
+from tests.support import models, wishes
+from tests.support.files import find_files
 from tests.unit.runtime.command_line import Run, Said, bring, facts
 
 pytestmark = pytest.mark.unit

@@ -9,8 +9,8 @@ import pytest
 
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased
-from tests import wishes
-from tests.files import read_files
+from tests.support import wishes
+from tests.support.files import read_files
 from tests.unit.runtime.command_line import Run, bring, cut_short, facts, made
 
 pytestmark = pytest.mark.unit

@@ -3,7 +3,7 @@
 import pytest
 
 from mnemolog import Memory
-from tests.files import find_files
+from tests.support.files import find_files
 from tests.unit.runtime.command_line import made
 
 pytestmark = pytest.mark.unit

@@ -11,22 +11,22 @@ import pytest
 
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.edge_index import folder as edge_folder
-from mnemolog.projections.edge_index.migration import list_pending_indexes
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.qdrant_edge_index import folder as edge_folder
+from mnemolog.projections.qdrant_edge_index.migration import list_pending_indexes
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors import indexer as vectors
 from mnemolog.projections.vectors.indexer import Indexer
 from mnemolog.projections.vectors.points import ModelMismatchError
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded import scrubbing
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.search.index_thread import open_folder_index
 from mnemolog.runtime.search.model import load_embedder
 from mnemolog.runtime.settings.settings import Settings
+from tests.support.wishes import add_memory, delete_memory
 from tests.unit.runtime.command_line import Run, bring, cut_short, facts
-from tests.wishes import add_memory, delete_memory
 
 pytestmark = pytest.mark.unit
 
@@ -57,7 +57,7 @@ def started(data: Path, model: str, models: Path) -> tuple[int, int, list[str]]:
     """
 
     async def start() -> tuple[int, int, list[str]]:
-        folder = Folder(data)
+        folder = FolderFiles(data)
         log, store = folder.log(), SqliteStore(folder.connection)
         embedder = load_once(model, models)
         index = open_folder_index(folder, embedder)
@@ -95,12 +95,12 @@ def test_a_server_goes_on_with_the_old_one_meanwhile(
     run: Run, data: Path, ids: list[str], exported_models: Path
 ) -> None:
     """An index that is open is neither read nor replaced; the new one is compared with the texts alone."""
-    held = open_folder_index(Folder(data), HashingEmbedder())
+    held = open_folder_index(FolderFiles(data), HashingEmbedder())
     said = run("vectors", "migrate", "--model", DEFAULT_MODEL)
     assert said.code == 0, said.err
     assert "a server has the old index open" in said.err
     with pytest.raises(Unavailable, match="open in another process"):
-        open_folder_index(Folder(data), load_once(DEFAULT_MODEL, exported_models))
+        open_folder_index(FolderFiles(data), load_once(DEFAULT_MODEL, exported_models))
     assert asyncio.run(held.count()) == len(TEXTS)
     asyncio.run(held.close())
     assert started(data, DEFAULT_MODEL, exported_models)[1] == len(TEXTS)

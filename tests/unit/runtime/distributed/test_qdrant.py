@@ -18,7 +18,7 @@ from mnemolog.runtime.distributed.qdrant import describe_collection, open_index_
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
-from tests.web import served
+from tests.support.web import served
 
 pytestmark = pytest.mark.unit
 

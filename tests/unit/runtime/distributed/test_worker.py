@@ -18,7 +18,7 @@ from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.schema import Command
-from mnemolog.runtime.data_folder import Folder, SequencingLock
+from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
 from mnemolog.runtime.distributed import sequencing, worker
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
@@ -29,9 +29,9 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.sequencer import snapshot_file, snapshot_sqlite
 from mnemolog.workers.sequencer.snapshot_file import open_snapshot
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
-from tests import wishes
 from tests.doubles.log import MemoryLog
-from tests.given import NOON
+from tests.support import wishes
+from tests.support.given import NOON
 
 pytestmark = pytest.mark.unit
 
@@ -55,7 +55,7 @@ def test_guarantee_1_no_two_sequencers_work_with_the_same_snapshots(
             with pytest.raises(Unavailable, match=f"another .* sequencer runs on the data folder {tmp_path};.*--data"):
                 worker.run(settings, second)
         worker.run(settings, "projector")
-        with SequencingLock(Folder(tmp_path)):
+        with SequencingLock(FolderFiles(tmp_path)):
             pass
 
     monkeypatch.setattr(worker, "host", host)

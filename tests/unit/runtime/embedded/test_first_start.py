@@ -17,7 +17,7 @@ from mnemolog import Memory
 from mnemolog.domain.aggregates.access import RevokeToken, TokenTarget
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.first_start import (
     LOCAL,
     address,
@@ -38,7 +38,7 @@ URL = "http://127.0.0.1:8095"
 
 def test_an_empty_folder_gets_one_token_and_never_another(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """It is printed with the address, in a line to paste, and the log knows it by its hash alone."""
-    settings, folder = Settings(data=data), Folder(data)
+    settings, folder = Settings(data=data), FolderFiles(data)
     assert needs_first_token(settings, folder)
     core = LogLoop(folder, Rules())
     core.start()
@@ -60,7 +60,7 @@ def test_a_folder_that_a_program_has_filled_gets_one_for_what_is_there(
     with Memory(data) as memory:
         memory.add("Ann likes tea.", user="ann")
     settings = Settings(data=data)
-    folder = Folder(data)
+    folder = FolderFiles(data)
     assert not needs_first_token(settings, folder)
     core = LogLoop(folder, Rules())
     core.start()
@@ -83,7 +83,7 @@ def test_a_person_gets_a_line_that_works_as_it_is_printed(
     data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At a terminal; it keeps a first memory and finds it."""
-    core = LogLoop(Folder(data), Rules())
+    core = LogLoop(FolderFiles(data), Rules())
     core.start()
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     print_first_token(core.commands, URL)
@@ -99,7 +99,7 @@ def test_a_person_gets_a_line_that_works_as_it_is_printed(
 
 def test_whoever_lets_people_in_otherwise_gets_no_token(data: Path) -> None:
     """Nobody needs one without authentication or with an issuer, and an operator can do without."""
-    folder = Folder(data)
+    folder = FolderFiles(data)
     for settings in (
         Settings(data=data, no_auth=True),
         Settings(data=data, oidc_issuer="https://id.example"),

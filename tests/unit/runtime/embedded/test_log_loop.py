@@ -16,15 +16,15 @@ from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded import housekeeping
 from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.process.clock import now
 from mnemolog.workers.log import sqlite
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
-from tests import wishes
-from tests.waiting import until
+from tests.support import wishes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
 DAY = 86_400_000_000
@@ -35,7 +35,7 @@ class Server:
 
     def __init__(self, path: Path) -> None:
         """Start it."""
-        self.folder, self.night = Folder(path), now() - DAY
+        self.folder, self.night = FolderFiles(path), now() - DAY
         self.core = LogLoop(self.folder, Rules(), night=lambda _: self.night)
         self.core.start()
         self.said = 0

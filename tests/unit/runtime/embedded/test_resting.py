@@ -10,11 +10,11 @@ import pytest
 from mnemolog.domain.aggregates.access import CreateToken, NewToken, NewTokenTarget
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.data_folder import Folder, SequencingLock
+from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
 from mnemolog.runtime.embedded import log_loop
 from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.operator import envelope_of
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.unit
 def test_a_quiet_server_rests_until_a_command_wakes_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By itself it would look an hour later here."""
     monkeypatch.setattr(log_loop, "_RESTING_WAIT_SECONDS", 3_600.0)
-    folder, rounds = Folder(tmp_path), 0
+    folder, rounds = FolderFiles(tmp_path), 0
     with SequencingLock(folder):
         core = LogLoop(folder, Rules())
         once = core._run_round
@@ -47,11 +47,11 @@ def test_a_quiet_server_rests_until_a_command_wakes_it(tmp_path: Path, monkeypat
 
 
 def test_a_command_that_an_earlier_release_appends_to_the_file_is_decided(tmp_path: Path) -> None:
-    folder = Folder(tmp_path)
+    folder = FolderFiles(tmp_path)
     with SequencingLock(folder):
         core = LogLoop(folder, Rules())
         core.start()
-        log = Folder(tmp_path).log()
+        log = FolderFiles(tmp_path).log()
         try:
             asyncio.run(log.append(0, [_make_command()]))
             until(lambda: asyncio.run(log.end(0)) == 1)

@@ -23,12 +23,12 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore, is_distrusted
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.embedded.self_check import SelfCheck
 from mnemolog.runtime.process.clock import now
 from mnemolog.workers.log.sqlite import SqliteLog, connect
-from tests import wishes
+from tests.support import wishes
 from tests.unit.audit import scenes, tampering
 
 pytestmark = pytest.mark.unit
@@ -136,7 +136,7 @@ def test_it_keeps_to_its_share_of_a_core(scene: Path, tmp_path: Path) -> None:
 
 def test_nothing_differs_while_others_write(tmp_path: Path) -> None:
     """Rounds go on beside writes, changes and erasures, also of conversations that are longer than a step."""
-    folder = Folder(tmp_path)
+    folder = FolderFiles(tmp_path)
     core = LogLoop(folder, Rules())
     core.start()
     check = SelfCheck(folder.connection, core.store, tmp_path / "last-whole", now, share=1e9)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog import Memory
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 
 pytestmark = pytest.mark.unit
 
@@ -59,7 +59,7 @@ def test_writes_survive_a_crash_after_the_program_has_read_its_own_files(tmp_pat
 def test_another_process_does_not_empty_the_index_of_a_log_in_use(tmp_path: Path) -> None:
     """A process that thinks itself alone truncates `-shm`, which this one has mapped into its memory."""
     index = tmp_path / "mnemolog.db-shm"
-    with closing(Folder(tmp_path).connection()) as database:
+    with closing(FolderFiles(tmp_path).connection()) as database:
         database.execute("CREATE TABLE notes (text)")
         os.truncate(index, 10 * index.stat().st_size)
         size = len(index.read_bytes())
@@ -69,7 +69,7 @@ def test_another_process_does_not_empty_the_index_of_a_log_in_use(tmp_path: Path
 
 def test_the_last_connection_still_removes_the_log(tmp_path: Path) -> None:
     """A closed folder has its data in one file, and the process keeps no descriptor of it."""
-    folder = Folder(tmp_path)
+    folder = FolderFiles(tmp_path)
     descriptors = len(list(Path("/dev/fd").iterdir()))
     first = folder.connection()
     first.execute("CREATE TABLE notes (text)")
@@ -84,7 +84,7 @@ def test_the_last_connection_still_removes_the_log(tmp_path: Path) -> None:
 
 def test_a_connection_of_the_program_itself_keeps_its_locks(tmp_path: Path) -> None:
     """Closing the descriptors of our own locks would drop them."""
-    folder = Folder(tmp_path)
+    folder = FolderFiles(tmp_path)
     with closing(sqlite3.connect(folder.database)) as own:
         with closing(folder.connection()) as database:
             database.execute("CREATE TABLE notes (text)")

@@ -6,11 +6,11 @@ import random
 
 import pytest
 
-from mnemolog.extraction.model import InvalidAnswer, Meter, ModelUnavailable, Reader, TextRefused
-from mnemolog.extraction.pieces import Line, split_line
+from mnemolog.extraction.model import InvalidAnswer, Meter, ModelReader, ModelUnavailable, TextRefused
+from mnemolog.extraction.pieces import TranscriptLine, split_line
 from mnemolog.extraction.reading import PieceReader, make_prompt
 from mnemolog.runtime.extraction.endpoint import ChatEndpoint
-from tests import models
+from tests.support import models
 
 pytestmark = pytest.mark.unit
 GOOD = '{"memories": ["Likes tea."]}'
@@ -29,10 +29,13 @@ def model(served):
 
 @pytest.fixture
 def read(model):
-    reader = Reader(ChatEndpoint(model.url, "sk-secret", 60), "small", 6_000)
+    reader = ModelReader(ChatEndpoint(model.url, "sk-secret", 60), "small", 6_000)
 
     def read_lines(*texts):
-        lines = [Line(n, ("user", "assistant")[n % 2], text, "Ann") for n, text in enumerate(texts or ["I like tea."])]
+        lines = [
+            TranscriptLine(n, ("user", "assistant")[n % 2], text, "Ann")
+            for n, text in enumerate(texts or ["I like tea."])
+        ]
         reading = asyncio.run(PieceReader(reader=reader, meter=Meter()).read(lines))
         return [sentence.text for sentence in reading.sentences if not sentence.dropped]
 
@@ -195,7 +198,7 @@ def test_a_harmless_question_shows_who_is_at_fault(model, read, status, body, if
         read()
     assert not outage.value.counts
     model.says = lambda request: fail(request) if "I like tea" in model.questions[-1] else models.take_notes(request)
-    prompt = make_prompt([Line(0, "user", "I like tea.")])
+    prompt = make_prompt([TranscriptLine(0, "user", "I like tea.")])
     with pytest.raises(if_the_text) as refusal:
         asyncio.run(ChatEndpoint(model.url, "", 60).complete("small", prompt, Meter(), vary=False))
     assert getattr(refusal.value, "counts", True)
@@ -224,6 +227,6 @@ def test_splitting_keeps_every_character_within_the_size():
     dice = random.Random(0)
     for alphabet in ("ab. \n", '"\\\0', "中。🙂", "0123", "a中 7"):
         text = "".join(dice.choices(alphabet, k=9_000))
-        parts = list(split_line(Line(7, "user", text, "Ann"), 1_000))
+        parts = list(split_line(TranscriptLine(7, "user", text, "Ann"), 1_000))
         assert "".join(part.text for part in parts) == text
-        assert max(map(Line.measure, parts)) <= 1_000
+        assert max(map(TranscriptLine.measure, parts)) <= 1_000

@@ -24,16 +24,16 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.extraction import backoff
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import NoIndex
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.log_loop import LogLoop
 from mnemolog.runtime.extraction.loop import build_learner
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.session_learning import SessionLearning
-from tests import models, wishes
-from tests.given import NOON
+from tests.support import models, wishes
+from tests.support.given import NOON
 
 pytestmark = pytest.mark.unit
 FACTS = [("Ann likes tea.", [0]), ("Ann lives in Oslo.", [1])]
@@ -46,7 +46,7 @@ class Story:
 
     def __init__(self, folder: Path, model: models.Model) -> None:
         """Open the folder."""
-        self.core = LogLoop(Folder(folder), Rules())
+        self.core = LogLoop(FolderFiles(folder), Rules())
         self.core.start()
         self.model = model
         self.queries = StoreQueries(self.core.store)
@@ -67,7 +67,7 @@ class Story:
             None,
             is_upgrading=is_upgrading,
         )
-        return SessionLearning(learner, StoreDue(store))
+        return SessionLearning(learner, StoreRetentionIndex(store))
 
     async def say(self, command: Command) -> str:
         """Have a command accepted; return the subject of its first fact."""

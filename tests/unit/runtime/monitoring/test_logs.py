@@ -35,7 +35,7 @@ _KAFKA_IS_AWAY = """
 import logging, sys
 from kafka.errors import KafkaTimeoutError
 from mnemolog.runtime.monitoring.logs import configure
-from mnemolog.producers.kafka_reason import opening
+from mnemolog.producers.kafka_connections import opening
 
 configure(sys.argv[1], "text")
 with opening("kafka:9092"):

@@ -21,8 +21,8 @@ from mnemolog.runtime.monitoring.metrics import Metrics, kind_of
 from mnemolog.runtime.monitoring.partitions import LocalRole, PartitionHealth, page
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.state import State
-from tests import wishes
 from tests.doubles.snapshot import MemorySnapshot
+from tests.support import wishes
 
 pytestmark = pytest.mark.unit
 

@@ -17,8 +17,8 @@ from mnemolog.runtime.monitoring.tracing import NullTracing, Otel, create_tracin
 from mnemolog.runtime.settings.settings import BadConfiguration
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.state import State
-from tests import wishes
 from tests.doubles.snapshot import MemorySnapshot
+from tests.support import wishes
 
 pytestmark = pytest.mark.unit
 CALLER = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

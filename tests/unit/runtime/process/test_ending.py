@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from mnemolog.runtime.process.threads import join_thread
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
 

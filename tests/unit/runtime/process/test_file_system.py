@@ -10,7 +10,7 @@ import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime import data_folder
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.process.file_system import detect_host_share_type, detect_network_type
 
 pytestmark = pytest.mark.unit
@@ -37,10 +37,10 @@ def test_no_log_is_begun_on_a_network_file_system(
     with monkeypatch.context() as away:
         away.setattr(data_folder, "detect_network_type", lambda _: "nfs4")
         with pytest.raises(Unavailable, match=r"network file system \(nfs4\).*choose a folder on a local disk"):
-            Folder(tmp_path).log()
-    asyncio.run(Folder(tmp_path).log().close())
+            FolderFiles(tmp_path).log()
+    asyncio.run(FolderFiles(tmp_path).log().close())
     monkeypatch.setattr(data_folder, "detect_network_type", lambda _: "nfs4")
-    asyncio.run(Folder(tmp_path).log().close())
+    asyncio.run(FolderFiles(tmp_path).log().close())
     assert "a second machine" in caplog.text
 
 
@@ -53,6 +53,6 @@ def test_a_folder_of_a_virtual_machines_host_gets_a_warning_with_the_remedy(
     mounts = tmp_path / "mountinfo"
     mounts.write_text(f"36 35 {os.major(device)}:{os.minor(device)} / /data rw - {kind} host rw\n")
     monkeypatch.setattr(data_folder, "detect_host_share_type", lambda path: detect_host_share_type(path, mounts))
-    asyncio.run(Folder(tmp_path).log().close())
+    asyncio.run(FolderFiles(tmp_path).log().close())
     assert f"its host ({kind})" in caplog.text
     assert "named volume" in caplog.text

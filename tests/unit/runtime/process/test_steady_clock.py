@@ -14,10 +14,10 @@ from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.runtime import data_folder as folders
-from mnemolog.runtime.data_folder import Folder, check_clock
+from mnemolog.runtime.data_folder import FolderFiles, check_clock
 from mnemolog.runtime.process import clock
 from mnemolog.runtime.process.clock import SteadyClock, check_clock_against_log
-from tests import wishes
+from tests.support import wishes
 
 pytestmark = pytest.mark.unit
 NOON = 1_797_595_200 * SECOND
@@ -62,7 +62,7 @@ def test_a_log_that_has_gone_ahead_comes_back(data: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(folders, "now", lambda: at[0])
 
     async def times() -> list[int]:
-        log = Folder(data).log()
+        log = FolderFiles(data).log()
         for number, moment in enumerate((NOON, NOON - 3_600 * SECOND, NOON + YEAR, NOON + SECOND, NOON + 2 * SECOND)):
             at[0] = moment
             command = wishes.add_memory(str(number))
@@ -84,7 +84,7 @@ def test_a_clock_without_a_battery_is_refused_where_the_log_knows_better(
     """1970 is never right; a year back may be, and is reported."""
     at = [NOON]
     monkeypatch.setattr(folders, "now", lambda: at[0])
-    folder = Folder(data)
+    folder = FolderFiles(data)
     check_clock(folder)
     log = folder.log()
     command = wishes.add_memory("x")

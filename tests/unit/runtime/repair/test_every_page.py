@@ -21,14 +21,14 @@ from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.views import keys
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded.views import replace_views
 from mnemolog.runtime.repair.folder import RepairReport, repair_folder
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
-from tests import wishes
 from tests.simulation.clients import Clients
+from tests.support import wishes
 
 pytestmark = pytest.mark.unit
 
@@ -43,7 +43,7 @@ STATE = (
 
 async def write_history(path: Path, seed: int, rounds: int, *, keep_commands: bool) -> None:
     """Fill a folder with what the simulation's clients say, and a text that needs overflow pages."""
-    folder, clients = Folder(path), Clients(random.Random(seed))
+    folder, clients = FolderFiles(path), Clients(random.Random(seed))
     log, snapshot = folder.log(), folder.connection()
     sequencer = SequencerLoop(log, lambda: SqliteSnapshot(snapshot, Rules()), Rules())
     await sequencer.start()

@@ -15,7 +15,7 @@ import pytest
 from mnemolog.audit.log_reader import Facts
 from mnemolog.audit.transfer import erasure_list, list_file
 from mnemolog.audit.transfer.erasure_list import ErasureRecord, find_returned
-from mnemolog.audit.transfer.list_file import Line
+from mnemolog.audit.transfer.list_file import ListEntry
 from mnemolog.audit.transfer.protections import Survey
 from mnemolog.domain.codec import link_of
 from mnemolog.domain.integrity import canonical_json
@@ -27,10 +27,8 @@ from mnemolog.runtime.deployment import open_audit_log
 from mnemolog.runtime.retention.erasure_list import apply
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.retention.eraser import proposals
-from tests.given import NOON, given
-from tests.unit.audit import scenes
-from tests.unit.pipeline import Pipeline
-from tests.wishes import (
+from tests.support.given import NOON, given
+from tests.support.wishes import (
     add_memory,
     add_message,
     create_session,
@@ -40,6 +38,8 @@ from tests.wishes import (
     erase_range,
     update_memory,
 )
+from tests.unit.audit import scenes
+from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 
@@ -80,7 +80,7 @@ def test_what_an_erasure_under_way_hides_is_listed() -> None:
     hidden = {story.stream("memory", 0), story.stream("group")}
     story.when(add_memory("since"))
 
-    async def listed() -> list[Line]:
+    async def listed() -> list[ListEntry]:
         return [line async for line in erasure_list.lines(Records([record for _, record in story.log]), 1, Survey())]
 
     found = asyncio.run(listed())

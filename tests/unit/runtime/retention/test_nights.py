@@ -11,7 +11,7 @@ import pytest
 from mnemolog.domain.values.times import DAY
 from mnemolog.runtime.retention.nights import NightlyReport, report_nights
 from mnemolog.workers.retention.sweeper import RetentionReport
-from tests.given import NOON
+from tests.support.given import NOON
 
 pytestmark = pytest.mark.unit
 

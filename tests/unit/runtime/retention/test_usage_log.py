@@ -15,15 +15,15 @@ from mnemolog.domain.ports.usage import HOUR, Usage, UsageFilter, UsageRecord, U
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.times import DAY, to_text
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention import usage_log as module
 from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser, UsageFlusher
 from mnemolog.service.read_counter import Recorder
-from tests import wishes
 from tests.doubles.usage import MemoryUsage
-from tests.files import find_files
-from tests.given import NOON
+from tests.support import wishes
+from tests.support.files import find_files
+from tests.support.given import NOON
 from tests.unit.pipeline import Pipeline
 from tests.unit.runtime.command_line import Run, bring, facts, made
 
@@ -42,7 +42,7 @@ def keep(data: Path, *records: UsageRecord) -> None:
     """Put records into a folder's usage log."""
 
     async def write() -> None:
-        usage = Folder(data).usage()
+        usage = FolderFiles(data).usage()
         await usage.write(records)
         await usage.close()
 

@@ -14,12 +14,12 @@ import pytest
 
 from mnemolog.client import Memory, Unavailable
 from mnemolog.domain.values.errors import Unready
-from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.embedding.model_hub import MULTILINGUAL
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.runtime.search.endpoint import EndpointEmbedder
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
 

@@ -15,23 +15,23 @@ import qdrant_edge as engine
 
 from mnemolog.domain.ports.storage import Embedder, Log, Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.edge_index import index as vectors_edge
-from mnemolog.projections.edge_index import migration
-from mnemolog.projections.edge_index.folder import SHARD, lock_folder
 from mnemolog.projections.embedding.batching import LOT, cores
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.qdrant_edge_index import index as vectors_edge
+from mnemolog.projections.qdrant_edge_index import migration
+from mnemolog.projections.qdrant_edge_index.folder import SHARD, lock_folder
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.projections.vectors.memory import MemoryVectors
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.projections.vectors.in_memory import InMemoryVectors
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded import scrubbing
 from mnemolog.runtime.process.watermark import Watermark
 from mnemolog.runtime.search import index_thread
 from mnemolog.runtime.search.index_thread import Begun, IndexLag, IndexThread, make_lazy_index, open_folder_index
 from mnemolog.runtime.search.model import LazyIndex
 from mnemolog.runtime.settings.settings import Settings
+from tests.support.waiting import until
+from tests.support.wishes import add_memory, delete_memory
 from tests.unit.runtime.command_line import Run, bring, facts
-from tests.waiting import until
-from tests.wishes import add_memory, delete_memory
 
 pytestmark = pytest.mark.unit
 
@@ -94,13 +94,13 @@ def begin(data: Path) -> Iterator[Callable[..., IndexThread]]:
 
     @asynccontextmanager
     async def followed() -> AsyncIterator[tuple[Log, Store]]:
-        log, store = Folder(data).log(), SqliteStore(Folder(data).connection)
+        log, store = FolderFiles(data).log(), SqliteStore(FolderFiles(data).connection)
         yield log, store
         await store.close()
         await log.close()
 
     def begin(prepared: Begun = nothing, loading: LazyIndex | None = None) -> IndexThread:
-        loading = loading or make_lazy_index(Folder(data), Settings(model="hashing"))
+        loading = loading or make_lazy_index(FolderFiles(data), Settings(model="hashing"))
         begun.append(IndexThread(followed, loading, begun=prepared))
         begun[-1].start()
         return begun[-1]
@@ -158,7 +158,7 @@ def test_an_index_whose_engine_has_failed_is_opened_again(
 def test_an_index_that_is_lost_has_come_nowhere(run: Run, data: Path, begin: Callable[..., IndexThread]) -> None:
     """A new one is waited for until it is filled: no search is answered by how far the old one had come."""
 
-    class Failing(MemoryVectors):
+    class Failing(InMemoryVectors):
         """Fails when it is told to."""
 
         async def purge(self, gone) -> None:
@@ -237,7 +237,7 @@ def test_an_index_that_is_stopped_while_it_is_loaded_can_be_opened_again(
 
     loading = LazyIndex(
         lambda: slowly("model", HashingEmbedder()),
-        lambda model: slowly("index", open_folder_index(Folder(data), model)),
+        lambda model: slowly("index", open_folder_index(FolderFiles(data), model)),
     )
     first = begin(loading=loading)
     came.wait(30)
@@ -255,4 +255,4 @@ def test_an_index_of_another_user_is_told(data: Path, monkeypatch: pytest.Monkey
 
     monkeypatch.setattr(migration, "take_over", denied)
     with pytest.raises(Unavailable, match=f"{data} cannot be written .*Permission denied.*check its owner"):
-        open_folder_index(Folder(data), HashingEmbedder())
+        open_folder_index(FolderFiles(data), HashingEmbedder())

@@ -10,7 +10,7 @@ import pytest
 from mnemolog.domain.ports.storage import Embedder, Scope, Vectors
 from mnemolog.domain.values.errors import Unready
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.projections.vectors.memory import MemoryVectors
+from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.runtime.search.model import LazyIndex, WaitingEmbedder
 
 pytestmark = pytest.mark.unit
@@ -53,7 +53,7 @@ def test_a_query_waits_for_the_model_as_long_as_it_may() -> None:
         may.wait()
         return HashingEmbedder()
 
-    loading = LazyIndex(load, lambda _: MemoryVectors(HashingEmbedder.dimension))
+    loading = LazyIndex(load, lambda _: InMemoryVectors(HashingEmbedder.dimension))
     with pytest.raises(Unready):
         WaitingEmbedder(loading, 0).embed(["early"])
     thread = threading.Thread(target=loading.load)

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.projections.edge_index.folder import Identity
-from mnemolog.projections.edge_index.index import EdgeVectors
-from mnemolog.projections.edge_index.migration import locate_other_index, mark_ready
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, pin_indexed_revision
 from mnemolog.projections.embedding.onnx_model import MANIFEST
 from mnemolog.projections.embedding.prepared_models import folder_for
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.projections.qdrant_edge_index.folder import Identity
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+from mnemolog.projections.qdrant_edge_index.migration import locate_other_index, mark_ready
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.search import model
 from mnemolog.runtime.search.index_thread import make_lazy_index
 from mnemolog.runtime.settings.settings import Settings
@@ -52,7 +52,7 @@ def index(folder: Path, made_with: str) -> None:
 
 def loaded(data: Path, models: Path, name: str = NAME) -> str:
     """Load model and index as a server does; return the model, or why there is no search."""
-    loading = make_lazy_index(Folder(data), Settings(model=name, models=str(models), data=data))
+    loading = make_lazy_index(FolderFiles(data), Settings(model=name, models=str(models), data=data))
     loading.load()
     if loading.failed:
         return loading.failed
@@ -63,7 +63,7 @@ def loaded(data: Path, models: Path, name: str = NAME) -> str:
 def test_a_new_commit_on_the_hub_refuses_no_index(data: Path, models: Path, exported_models: Path) -> None:
     """It may have changed no more than a text about the model: the index stays with the commit that it has."""
     prepared(models, exported_models, OLD, OLD)
-    index(Folder(data).vectors, OLD)
+    index(FolderFiles(data).vectors, OLD)
     assert loaded(data, models) == OLD
     assert "holds vectors of" in loaded(data, models, NEW), "whoever names a commit means it"
 
@@ -71,7 +71,7 @@ def test_a_new_commit_on_the_hub_refuses_no_index(data: Path, models: Path, expo
 def test_a_migration_to_the_new_commit_is_taken_over(data: Path, models: Path, exported_models: Path) -> None:
     """Also by a server whose settings name no commit."""
     prepared(models, exported_models, OLD, OLD)
-    folder = Folder(data).vectors
+    folder = FolderFiles(data).vectors
     index(folder, OLD)
     waiting = locate_other_index(folder, Identity(NEW, DIMENSION))
     index(waiting, NEW)
@@ -91,7 +91,7 @@ def test_without_an_index_the_newest_is_taken_and_kept(data: Path, models: Path)
 def test_a_commit_that_cannot_be_had_is_named(data: Path, models: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Then the index says what it holds, and what to do."""
     monkeypatch.setattr(model, "find_spec", lambda _: None)
-    index(Folder(data).vectors, OLD)
+    index(FolderFiles(data).vectors, OLD)
     assert f"holds vectors of {OLD}" in loaded(data, models)
 
 

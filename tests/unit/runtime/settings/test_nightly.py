@@ -13,10 +13,10 @@ import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import DAY, SECOND, from_text, to_text
-from mnemolog.projections.edge_index.folder import Identity
-from mnemolog.projections.edge_index.migration import drop_forgotten, locate_other_index
+from mnemolog.projections.qdrant_edge_index.folder import Identity
+from mnemolog.projections.qdrant_edge_index.migration import drop_forgotten, locate_other_index
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.retention.loop import RetentionLoop, RetentionPorts, build_retention_loop
 from mnemolog.runtime.settings.nightly import LastRunFile, NightlySchedule
@@ -187,7 +187,7 @@ def test_runs_are_counted(tmp_path: Path) -> None:
 
 def test_guarantee_7_a_vector_index_that_nobody_took_over_goes_at_night(tmp_path: Path) -> None:
     """Nobody follows erasures in what a migration has made, so a server does not keep it for ever."""
-    folder = Folder(tmp_path)
+    folder = FolderFiles(tmp_path)
     left = locate_other_index(folder.vectors, Identity("other@1", 2))
     left.mkdir()
     os.utime(left, (0, 0))

@@ -15,7 +15,7 @@ from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.runtime.settings.loading import load
 from mnemolog.runtime.settings.reference import describe_settings
 from mnemolog.runtime.settings.settings import SECRETS, BadConfiguration, Settings
-from tests.certificates import Authority
+from tests.support.certificates import Authority
 
 pytestmark = pytest.mark.unit
 

@@ -12,7 +12,7 @@ from aiokafka.errors import KafkaError, KafkaTimeoutError, OffsetOutOfRangeError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_reader import Reader
+from mnemolog.workers.log.kafka_reader import PartitionReader
 
 pytestmark = pytest.mark.unit
 
@@ -54,7 +54,7 @@ def test_trouble_behind_a_read_that_is_out_of_range_can_be_waited_out(trouble: K
     """The broker does not say where the topic begins, or has passed that too by then: neither ends a worker."""
 
     async def story() -> None:
-        reader = Reader(Cluster("nowhere:1"), "memory.facts", 0)
+        reader = PartitionReader(Cluster("nowhere:1"), "memory.facts", 0)
         reader._consumer = Consumer(trouble)
         with pytest.raises(Unavailable, match="partition 0 cannot be read"):
             await reader.read(5, 10)

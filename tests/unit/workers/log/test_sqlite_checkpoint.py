@@ -16,7 +16,7 @@ import pytest
 from mnemolog.workers.log import sqlite, sqlite_checkpoint
 from mnemolog.workers.log.sqlite import connect
 from mnemolog.workers.log.sqlite_checkpoint import CheckpointThread, can_checkpoint_concurrently, open_on
-from tests.waiting import until
+from tests.support.waiting import until
 
 ENOUGH = sqlite_checkpoint._EVERY
 WRITES = 400

@@ -23,7 +23,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import DAY, SECOND, to_text
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.projections.retention_index import StoreDue
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.views import keys
 from mnemolog.runtime.operator import operator_context
 from mnemolog.service.retention_models import SweepRequest
@@ -32,13 +32,13 @@ from mnemolog.workers.retention import sweeper as module
 from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.retention.sweeper import USAGE, Retention, RetentionReport
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests import wishes
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
 from tests.doubles.store import MemoryStore
 from tests.doubles.usage import MemoryUsage
 from tests.erasure.services import make_services
-from tests.given import NOON
+from tests.support import wishes
+from tests.support.given import NOON
 
 pytestmark = pytest.mark.unit
 TENANT = "acme"
@@ -66,12 +66,12 @@ class Deployment:
 
     def worker(self) -> Retention:
         """Return another worker of this deployment."""
-        return Retention(StoreDue(self.store), self.propose, self.rules, bytes, usage=self.usage, rate=1e9)
+        return Retention(StoreRetentionIndex(self.store), self.propose, self.rules, bytes, usage=self.usage, rate=1e9)
 
     def preview(self, as_of: int, tenant: str | None = None) -> dict[tuple[str, str], int]:
         """Return what a dry run of the use case counts."""
         ports = make_services(self.propose, self.log, self.store, 1, usage=self.usage).ports
-        services = Services(replace(ports, due=StoreDue(self.store)))
+        services = Services(replace(ports, due=StoreRetentionIndex(self.store)))
         request = SweepRequest(as_of=to_text(as_of), tenant=tenant, dry_run=True)
         sweep = asyncio.run(services.retention.sweep(operator_context(""), request))
         return {(row.tenant, row.category): row.count for row in sweep.records}
@@ -313,7 +313,7 @@ def test_a_policy_that_changes_in_the_middle_is_heeded_with_the_next_batch(
         await deployment.propose([Envelope("off", TENANT, "client/sb", slot, bytes(32), off)])
         return outcomes
 
-    worker = Retention(StoreDue(deployment.store), interrupted, deployment.rules, bytes, rate=1e9)
+    worker = Retention(StoreRetentionIndex(deployment.store), interrupted, deployment.rules, bytes, rate=1e9)
     done = deployment.sweep(at, worker)[TENANT, "memories"]
     assert 4 <= done <= 8
     assert len(deployment.memories()) == 20 - done
@@ -339,7 +339,7 @@ def test_a_batch_is_read_while_the_one_before_is_decided(
             flying.remove(envelope.id)
         return outcomes
 
-    worker = Retention(StoreDue(deployment.store), slow, deployment.rules, bytes, rate=1e9)
+    worker = Retention(StoreRetentionIndex(deployment.store), slow, deployment.rules, bytes, rate=1e9)
     sent = len(deployment.sent)
     assert deployment.sweep(at, worker) == {(TENANT, "memories"): 47}
     assert deployment.memories() == []
@@ -365,7 +365,7 @@ def test_what_is_refused_is_proposed_once_and_holds_nothing_up(
         outcomes.extend(done.get(envelope.id) or Outcome(envelope.id, no, START) for envelope in envelopes)
         return outcomes[-len(envelopes) :]
 
-    worker = Retention(StoreDue(deployment.store), picky, deployment.rules, bytes, rate=1e9)
+    worker = Retention(StoreRetentionIndex(deployment.store), picky, deployment.rules, bytes, rate=1e9)
     assert deployment.sweep(at, worker) == {(TENANT, "memories"): 25}
     assert len({outcome.command for outcome in outcomes}) == len(outcomes) == 40
 

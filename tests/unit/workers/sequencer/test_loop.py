@@ -27,9 +27,9 @@ from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.retention.eraser import ACTOR, proposals
 from mnemolog.workers.sequencer import loop, replay
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests import wishes
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot
+from tests.support import wishes
 
 pytestmark = pytest.mark.unit
 

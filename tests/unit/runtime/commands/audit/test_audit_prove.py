@@ -10,8 +10,7 @@ import pytest
 from mnemolog.audit import verifier
 from mnemolog.audit.proof.signed_heads import HeadKey
 from mnemolog.domain.values.schema import Command
-from tests.unit.runtime.command_line import Run, Said, bring, facts
-from tests.wishes import (
+from tests.support.wishes import (
     add_message,
     append_events,
     create_session,
@@ -21,6 +20,7 @@ from tests.wishes import (
     erase_range,
     event,
 )
+from tests.unit.runtime.command_line import Run, Said, bring, facts
 
 pytestmark = pytest.mark.unit
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.wishes import add_memory, add_message, delete_memory, update_memory
 from tests.unit.runtime.command_line import Run, bring, facts
-from tests.wishes import add_memory, add_message, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 

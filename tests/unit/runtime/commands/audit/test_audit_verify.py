@@ -13,18 +13,18 @@ import pytest
 import qdrant_edge as engine
 
 from mnemolog.domain.ports.storage import Scope, Vectors
-from mnemolog.projections.edge_index import index as vectors_edge
-from mnemolog.projections.edge_index.index import EdgeVectors
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.qdrant_edge_index import index as vectors_edge
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors.indexer import Indexer
-from mnemolog.runtime.data_folder import Folder
+from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.embedded import scrubbing
-from mnemolog.runtime.embedded.deployment import DataFolder
+from mnemolog.runtime.embedded.deployment import FolderDeployment
 from mnemolog.runtime.process import pool
 from mnemolog.runtime.search.index_thread import open_folder_index
+from tests.support.wishes import add_memory, delete_memory, update_memory
 from tests.unit.runtime.command_line import Run, bring, facts
-from tests.wishes import add_memory, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 
@@ -44,7 +44,7 @@ def memories(run: Run, data: Path) -> list[str]:
 
 def index(data: Path) -> None:
     """Fill the folder's vector index, as a server would."""
-    vectors = open_folder_index(Folder(data), HashingEmbedder())
+    vectors = open_folder_index(FolderFiles(data), HashingEmbedder())
     filled(data, vectors)
     asyncio.run(vectors.close())
 
@@ -53,7 +53,7 @@ def filled(data: Path, vectors: Vectors) -> None:
     """Bring an index up to the folder's newest fact."""
 
     async def fill() -> None:
-        folder = Folder(data)
+        folder = FolderFiles(data)
         log, store = folder.log(), SqliteStore(folder.connection)
         indexer = Indexer(log, store, vectors, HashingEmbedder())
         while await indexer.step():
@@ -146,11 +146,11 @@ def test_a_process_that_is_killed_is_a_clear_error(
 def interrupt(run: Run, data: Path, file: Path, *heads: str) -> Path:
     """Interrupt a verification before the vectors; return its file. Then change what had been verified."""
 
-    def stop(_: DataFolder) -> None:
+    def stop(_: FolderDeployment) -> None:
         raise KeyboardInterrupt
 
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(DataFolder, "vectors", stop)
+        patched.setattr(FolderDeployment, "vectors", stop)
         assert run("audit", "verify", "--resume", str(file), *heads).code == 130
     database = sqlite3.connect(data / "mnemolog.db")
     database.execute("DELETE FROM view_rows")
@@ -244,7 +244,7 @@ def test_an_index_that_a_server_has_open_is_left_alone(
     """It is said, and is no difference; the server goes on to write, erase, flush and search as if nobody had asked."""
     monkeypatch.setattr(vectors_edge, "_SCRUB_SECONDS", 0.0)
     monkeypatch.setattr(scrubbing, "_PATIENCE_SECONDS", 0.0)  # commands would wait for the index to be closed
-    vectors = open_folder_index(Folder(data), HashingEmbedder())
+    vectors = open_folder_index(FolderFiles(data), HashingEmbedder())
     assert isinstance(vectors, EdgeVectors)
     left = set(memories)
     for number in range(3):

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from mnemolog.audit import verifier
+from tests.support.wishes import add_memory, delete_memory
 from tests.unit.runtime.command_line import Run, bring, facts
-from tests.wishes import add_memory, delete_memory
 
 pytestmark = pytest.mark.unit
 

@@ -1,0 +1,166 @@
+"""Queue commands for the thread that decides them: users' commands first, then proposals of workers.
+
+Callers wait in their own event loops. `settle` and `fail_callers` answer them from the deciding thread.
+
+1. A round takes all waiting commands and some proposals. While users write, it takes only a few proposals, so that
+   users do not wait long, but always some, so that due work is done.
+2. Callers who were answered together send their next commands together, and a large round costs little more than a
+   small one. So after a round of several commands, the next one waits a moment for more.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import queue
+import time
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from mnemolog.domain.codec import decode_outcome
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.outcomes import Outcome
+from mnemolog.domain.values.records import CommandRecord, OutcomeRecord
+
+Settled = tuple[asyncio.AbstractEventLoop, "asyncio.Future[Any]", object]
+"""A future, its event loop, and its result. If that is Unavailable, it is raised there."""
+
+
+class PendingCommand(NamedTuple):
+    """A command, and the futures of those who wait for its offset and its outcome."""
+
+    record: CommandRecord
+    loop: asyncio.AbstractEventLoop
+    appended: asyncio.Future[int] | None
+    outcome: asyncio.Future[Outcome]
+
+
+def fail_callers(several: Iterable[PendingCommand], what: str) -> None:
+    """Raise Unavailable with this text for all these callers."""
+    futures = ((one.loop, future) for one in several for future in (one.appended, one.outcome) if future is not None)
+    settle((loop, future, Unavailable(what)) for loop, future in futures)
+
+
+def settle(several: Iterable[Settled]) -> None:
+    """Set the results of futures in their event loops. Each loop is woken once."""
+    by_loop: dict[asyncio.AbstractEventLoop, list[Settled]] = {}
+    for one in several:
+        by_loop.setdefault(one[0], []).append(one)
+    for loop, its in by_loop.items():
+        # If the loop has ended, nobody waits there.
+        with suppress(RuntimeError):
+            loop.call_soon_threadsafe(_resolve_futures, its)
+
+
+def _resolve_futures(several: Iterable[Settled]) -> None:
+    for _, future, result in several:
+        if future.done():
+            continue
+        if isinstance(result, Unavailable):
+            future.set_exception(result)
+        else:
+            future.set_result(result)
+
+
+class PendingCallers:
+    """The callers whose commands are in the log, until they have their outcomes."""
+
+    def __init__(self) -> None:
+        """Nobody waits yet."""
+        self._waiting: dict[str, deque[PendingCommand]] = {}
+
+    def add(self, several: Iterable[PendingCommand]) -> None:
+        """Add callers."""
+        for one in several:
+            self._waiting.setdefault(one.record.headers["ce_id"], deque()).append(one)
+
+    def answer(self, outcomes: Iterable[OutcomeRecord]) -> None:
+        """Pass outcomes, in the order of the log, to the callers."""
+        several: list[Settled] = []
+        for record in outcomes:
+            waiting = self._waiting.get(record.key)
+            if waiting is None:
+                continue
+            # The same command id may wait twice, with two bodies. Outcomes come in the order of the log, one for each
+            # command.
+            first = waiting.popleft()
+            several.append((first.loop, first.outcome, decode_outcome(record)))
+            if not waiting:
+                del self._waiting[record.key]
+        settle(several)
+
+    def fail_all(self, what: str) -> None:
+        """Raise Unavailable with this text for all callers."""
+        for waiting in self._waiting.values():
+            fail_callers(waiting, what)
+        self._waiting.clear()
+
+
+_BATCH_COMMANDS = 500
+_ALONE, BESIDE = 50, 3
+"""Proposals in a round: without and with users who write. With 15 instead of 3, users waited three times as long."""
+_WRITING_SECONDS = 1.0
+"""Seconds after a user's last command during which users count as writing."""
+_CROWD, _PAUSE_SECONDS = 4, 0.001
+
+
+class PendingQueue:
+    """Any thread may add commands; only one takes them out."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self._commands: queue.SimpleQueue[PendingCommand | None] = queue.SimpleQueue()
+        self._proposals: deque[PendingCommand] = deque()
+        self._together = 0
+        self._written = 0.0
+
+    def put(self, command: PendingCommand) -> None:
+        """Add a user's command."""
+        self._commands.put(command)
+
+    def propose(self, proposals: Sequence[PendingCommand]) -> None:
+        """Add a worker's proposals."""
+        self._proposals.extend(proposals)
+        self.wake()
+
+    def wake(self) -> None:
+        """Make a waiting `take` return."""
+        self._commands.put(None)
+
+    @property
+    def users_write(self) -> bool:
+        """Whether a user's command was taken recently."""
+        return time.monotonic() - self._written < _WRITING_SECONDS
+
+    def take(self, seconds: float) -> list[PendingCommand]:
+        """Wait up to `seconds` for a command, then return all that are there, and some proposals."""
+        taken: list[PendingCommand] = []
+        with suppress(queue.Empty):
+            if not self._proposals:
+                _add(taken, self._commands.get(timeout=seconds))
+                self._gather()
+            while len(taken) < _BATCH_COMMANDS:
+                _add(taken, self._commands.get_nowait())
+        self._together = len(taken) if len(taken) >= _CROWD else 0
+        if taken:
+            self._written = time.monotonic()
+        room = BESIDE if self.users_write else _ALONE
+        return taken + [self._proposals.popleft() for _ in range(min(room, len(self._proposals)))]
+
+    def _gather(self) -> None:
+        known = 0
+        while known < (there := 1 + self._commands.qsize()) < self._together:
+            known = there
+            time.sleep(_PAUSE_SECONDS)
+
+    def take_all(self) -> Iterator[PendingCommand]:
+        """Take out all proposals, while other threads may add more."""
+        while self._proposals:
+            yield self._proposals.popleft()
+
+
+def _add(taken: list[PendingCommand], one: PendingCommand | None) -> None:
+    """Add a command; None only wakes the thread."""
+    if one is not None:
+        taken.append(one)

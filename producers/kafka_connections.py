@@ -1,0 +1,94 @@
+"""Open kafka-python's clients, and find out why Kafka could not be reached.
+
+A client tries again until a timeout, and only logs the reason. So its log is read while it is opened. A wrong password
+is then not reported as an unavailable server.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from kafka import KafkaProducer
+from kafka.errors import KafkaError, KafkaTimeoutError, SaslAuthenticationFailedError, UnsupportedSaslMechanismError
+
+from mnemolog.producers.errors import Away, NotAllowed, PublishError
+
+_LOGGER = logging.getLogger("kafka.net.manager")
+_LOGINS = (SaslAuthenticationFailedError, UnsupportedSaslMechanismError)
+
+
+class _LastErrorHandler(logging.Handler):
+    """Keeps the newest error that the client has logged."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self.told: BaseException | None = None
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Store the error in a log record.
+
+        Timeouts, and errors after a refused login, are less informative and ignored.
+        """
+        for one in record.args if isinstance(record.args, tuple) else ():
+            if isinstance(one, Exception) and not isinstance(one, KafkaTimeoutError) and not _refuses(self.told):
+                self.told = one
+
+
+class Connections:
+    """The `kafka_client` option of a client, which makes its connections.
+
+    A client that could not be opened leaves them behind, with a thread and open sockets, unless `close` is called.
+    """
+
+    def __init__(self) -> None:
+        self._made: list[Any] = []
+
+    def __call__(self, **options: Any) -> Any:
+        """Make the connections for a client."""
+        self._made.append(KafkaProducer.DEFAULT_CONFIG["kafka_client"](**options))
+        return self._made[-1]
+
+    def close(self) -> None:
+        """Close them."""
+        for one in self._made:
+            one.close()
+
+
+@contextmanager
+def opening(servers: str) -> Iterator[Connections]:
+    """Open a client within the `with` block, with these connections.
+
+    Raises NotAllowed if the login is refused, otherwise Away with the reason.
+    """
+    listening = _LastErrorHandler()
+    connections = Connections()
+    _LOGGER.addHandler(listening)
+    try:
+        yield connections
+    except BaseException as error:
+        connections.close()
+        if isinstance(error, KafkaError):
+            raise _explain_error(servers, error, listening.told) from error
+        raise
+    finally:
+        _LOGGER.removeHandler(listening)
+
+
+def _explain_error(servers: str, error: KafkaError, told: BaseException | None) -> PublishError:
+    why = repr(error) if told is None else str(told)
+    if _refuses(told):
+        return NotAllowed(
+            f"Kafka at {servers} refuses this login: {why}; check sasl_mechanism, sasl_plain_username and the password"
+        )
+    return Away(
+        f"Kafka at {servers} does not answer: {why}; look whether it runs, is reached from here, and wants TLS or a"
+        " login"
+    )
+
+
+def _refuses(told: BaseException | None) -> bool:
+    """Return whether an error is a refused login, or contains one."""
+    return isinstance(told, _LOGINS) or any(kind.__name__ in str(told) for kind in _LOGINS)

@@ -1,0 +1,171 @@
+"""A `PreparedCommand` is a command with its key, validated with the domain's models before it is sent.
+
+1. A command in an invalid form is refused here with the same message as by the log, and is not sent.
+2. The command's id is made from the caller's key, if there is one. So the same key always means the same command.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from enum import Enum
+from typing import Any, Final, NamedTuple
+
+from pydantic import ValidationError
+
+from mnemolog.domain.catalogue import COMMANDS
+from mnemolog.domain.codec import explain
+from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.values.rules import COMMAND_LIMIT
+from mnemolog.domain.values.schema import ID_LIMIT, Command, dump_given
+from mnemolog.producers.errors import Invalid, TooLarge
+
+_FETCH_BYTES = 48 << 10
+_MAX_NAME_CHARACTERS = 64
+
+
+class Absent(Enum):
+    """The type of `ABSENT`, the default of optional arguments: None clears a field, `ABSENT` leaves it unchanged."""
+
+    ABSENT = "absent"
+
+
+ABSENT: Final = Absent.ABSENT
+
+
+class PreparedCommand(NamedTuple):
+    """A command with the caller's data. `target` and `parts` are sent as they are.
+
+    `key` is the idempotency key, `trace` a W3C traceparent; both may be empty.
+    """
+
+    command: Command
+    target: Mapping[str, Any]
+    parts: Sequence[Mapping[str, Any]]
+    key: str = ""
+    trace: str = ""
+
+
+def wish_of(command: Command, key: str = "", trace: str = "") -> PreparedCommand:
+    """Return the wish for a validated command."""
+    return PreparedCommand(
+        command, dump_given(command.target), [dump_given(part) for part in command.parts], _check_key(key), trace
+    )
+
+
+def wished(
+    kind: type[Command], target: Mapping[str, Any], parts: Sequence[Mapping[str, Any]] = (), key: str = ""
+) -> PreparedCommand:
+    """Return the wish for a command with these fields. Raises Invalid with the place of the mistake."""
+    try:
+        command = kind.model_validate({"target": target, "parts": parts})
+    except ValidationError as error:
+        message = f"{kind.TYPE}: {explain(error, named=True)}"
+        raise Invalid(message) from None
+    return PreparedCommand(command, target, parts, _check_key(key))
+
+
+def _check_key(key: str) -> str:
+    """Return a key if it is valid for all transports. Raises Invalid."""
+    if len(key) > ID_LIMIT or (key and not key.strip()):
+        message = f"key: at most {ID_LIMIT} characters, and not blank"
+        raise Invalid(message)
+    return key
+
+
+def parsed(document: object) -> PreparedCommand:
+    """Return the wish in a JSON object with `type`, `target`, `parts` and optionally `key`. Raises Invalid."""
+    if not isinstance(document, dict):
+        message = "a command is a JSON object"
+        raise Invalid(message)
+    if unknown := document.keys() - {"type", "target", "parts", "key"}:
+        named = ", ".join(sorted(name for name in unknown if name.isidentifier() and len(name) <= _MAX_NAME_CHARACTERS))
+        message = f"a command has type, target, parts and key; {len(unknown)} other fields are there: {named or '…'}"
+        raise Invalid(message)
+    kind = COMMANDS.get(str(document.get("type")))
+    if kind is None:
+        message = "type: names no command; docs/asyncapi.json lists them"
+        raise Invalid(message)
+    key = document.get("key", "")
+    if not isinstance(key, str):
+        message = "key: must be a text"
+        raise Invalid(message)
+    return wished(kind, document.get("target", {}), document.get("parts", ()), key)
+
+
+def slot_for(tenant: str, identifier: str, command: Command) -> int:
+    """Return the slot of a command. Raises Invalid if its target cannot exist."""
+    slot = slot_of_command(tenant, identifier, command)
+    if slot is None:
+        message = f"{command.TYPE}: an id in the target is none of mnemolog's, or two of them belong to different slots"
+        raise Invalid(message)
+    return slot
+
+
+def bounded(wish: PreparedCommand, write: Callable[[], bytes]) -> bytes:
+    """Return the bytes from `write`. Raises Invalid for values that JSON or UTF-8 do not support, and TooLarge."""
+    try:
+        raw = write()
+    except TypeError:
+        place, what = _find_non_json({"target": wish.target, "parts": wish.parts}) or ("a value", "something else")
+        message = f"{wish.command.TYPE}: {place} is of the type {what}, which JSON does not know; send it as text"
+        raise Invalid(message) from None
+    except ValueError as error:
+        message = f"{wish.command.TYPE}: this cannot be written as JSON and UTF-8: {error}"
+        raise Invalid(message) from None
+    if len(raw) > COMMAND_LIMIT:
+        message = f"the command is {len(raw)} bytes long, and {COMMAND_LIMIT} are the most; send less at once"
+        raise TooLarge(message)
+    return raw
+
+
+def _find_non_json(value: object, at: str = "") -> tuple[str, str] | None:
+    """Return the place and type of the first value that JSON does not support."""
+    if value is None or isinstance(value, str | int | float):
+        return None
+    if isinstance(value, Mapping):
+        inner: Iterable[tuple[object, object]] = value.items()
+    elif isinstance(value, list | tuple):
+        inner = enumerate(value)
+    else:
+        return at, type(value).__name__
+    return next((found for name, one in inner if (found := _find_non_json(one, f"{at}.{name}".lstrip(".")))), None)
+
+
+class Entropy:
+    """Random bytes of the system, fetched in blocks, because a system call for each command would be slow."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self._lock = threading.Lock()
+        self._bytes = b""
+        self._at = 0
+
+    def take(self, count: int) -> bytes:
+        """Return this number of new random bytes."""
+        with self._lock:
+            if self._at + count > len(self._bytes):
+                self._bytes = os.urandom(_FETCH_BYTES)
+                self._at = 0
+            self._at += count
+            return self._bytes[self._at - count : self._at]
+
+    def new_id(self) -> str:
+        """Return a new id, a UUIDv4."""
+        digits = self.take(16).hex()
+        variant = "89ab"[int(digits[16], 16) & 3]
+        return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-{variant}{digits[17:20]}-{digits[20:]}"
+
+
+def given(**fields: object) -> dict[str, Any]:
+    """Return the fields that are not `ABSENT`."""
+    return {name: value for name, value in fields.items() if value is not ABSENT}
+
+
+def set_only(**fields: object) -> dict[str, Any]:
+    """Return the fields that are not None. For something new, null and absent mean the same."""
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+Wish = PreparedCommand  # its released name

@@ -1,0 +1,166 @@
+"""A publisher's connection to a mnemolog server: `POST /commands`, with a token if one is needed."""
+
+from __future__ import annotations
+
+import base64
+import ipaddress
+import json
+import logging
+import threading
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import httpx2
+
+from mnemolog import http_client
+from mnemolog.producers.errors import Away, Invalid, NotAllowed, PublishError, TooLarge
+
+_SECONDS = 40.0
+_RENEW_MARGIN_SECONDS = 30.0
+_AGAIN = {408, 425, 429}
+_UNAUTHENTICATED, _FORBIDDEN, _TOO_LARGE, _SERVER_ERROR = 401, 403, 413, 500
+_FIRST_FAILING_STATUS = 300
+_QUOTED = 500
+_NEAR = {"localhost", "local", "internal", "svc"}
+_log = logging.getLogger("mnemolog.producers.http_server")  # programs may have configured the released name
+
+
+@dataclass(frozen=True, slots=True)
+class Credentials:
+    """An API token, an OAuth2 client, both or none. With both, the token is for commands about a user's spaces."""
+
+    token: str = field(default="", repr=False)
+    client_id: str = ""
+    client_secret: str = field(default="", repr=False)
+
+    def __post_init__(self) -> None:
+        """Refuse values that a header cannot contain, such as a line break at the end. Raises Invalid."""
+        for name in ("token", "client_id", "client_secret"):
+            if not getattr(self, name).isprintable():
+                message = f"{name}: has a line break, or another character that cannot be printed"
+                raise Invalid(message)
+
+
+class RequestRefused(PublishError):
+    """The server has refused a request finally. `reason` is the error for the caller."""
+
+    def __init__(self, reason: PublishError) -> None:
+        """`reason` is the error for the caller."""
+        super().__init__(str(reason))
+        self.reason = reason
+
+
+def _is_remote(host: str) -> bool:
+    """Return whether a host is outside this machine and network, judging only by its name or address."""
+    try:
+        return ipaddress.ip_address(host).is_global
+    except ValueError:
+        return "." in host and host.rpartition(".")[2].lower() not in _NEAR
+
+
+class ServerConnection:
+    """A connection to a server. Requests of several threads are sent one after the other."""
+
+    def __init__(self, url: str, credentials: Credentials) -> None:
+        """Does not connect yet. Raises Invalid."""
+        try:
+            parts = http_client.parse_server_url(url)
+        except ValueError as error:
+            raise Invalid(str(error)) from None
+        if parts.scheme != "https" and credentials != Credentials() and _is_remote(parts.host):
+            _log.warning("%s is asked without TLS: who is on the way reads the credential; use https://", parts.host)
+        self._url = url.rstrip("/")
+        self._credentials = credentials
+        self._lock = threading.Lock()
+        self._client = http_client.create_client(url, timeout=_SECONDS)
+        self._bearer = ""
+        self._until = 0.0
+
+    def connect(self) -> None:
+        """Connect now, to check that the server is there. Raises Away."""
+        try:
+            self._client.get(f"{self._url}/health/live")  # any status will do
+        except httpx2.HTTPError as error:
+            raise self._make_unreachable_error(error) from error
+
+    def post(self, body: bytes, kind: str, *, wait: int, user: bool) -> Any:
+        """Send commands; return the JSON of the response. Raises RequestRefused, or Away if a repetition may help."""
+        with self._lock:
+            headers = {"Content-Type": kind, "Prefer": f"wait={wait}"}
+            status, answer = self._send("/commands", body, headers | self._authorization(user=user))
+            if status == _UNAUTHENTICATED and self._bearer:
+                self._bearer = ""  # it may have expired, or the server's key may have changed
+                status, answer = self._send("/commands", body, headers | self._authorization(user=user))
+        return self._read(status, answer)
+
+    def ask(self, path: str, body: bytes) -> Any:
+        """Send JSON without credentials; return the JSON of the response. Raises RequestRefused, Away."""
+        with self._lock:
+            status, answer = self._send(path, body, {"Content-Type": "application/json"})
+        return self._read(status, answer)
+
+    def close(self) -> None:
+        """Close the connection."""
+        with self._lock:
+            self._client.close()
+
+    def _authorization(self, *, user: bool) -> dict[str, str]:
+        own = self._credentials
+        if own.token and (user or not own.client_id):
+            return {"Authorization": f"Token {own.token}"}
+        if not own.client_id:
+            return {}
+        if not self._bearer or time.monotonic() > self._until:
+            pair = f"{own.client_id}:{own.client_secret}".encode()
+            headers = {
+                "Content-Type": "application/x-www-form-urlencoded",
+                "Authorization": f"Basic {base64.b64encode(pair).decode()}",
+            }
+            found = self._read(*self._send("/oauth/token", b"grant_type=client_credentials", headers))
+            self._bearer, self._until = (
+                found["access_token"],
+                time.monotonic() + found["expires_in"] - _RENEW_MARGIN_SECONDS,
+            )
+        return {"Authorization": f"Bearer {self._bearer}"}
+
+    def _send(self, path: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
+        """Send a request. If the server has closed the connection, connect and try again. Raises Away."""
+        try:
+            try:
+                response = self._client.post(self._url + path, content=body, headers=headers)
+            except http_client.DISCONNECTED:
+                response = self._client.post(self._url + path, content=body, headers=headers)
+        except httpx2.HTTPError as error:
+            raise self._make_unreachable_error(error) from error
+        if response.has_redirect_location:
+            message = f"{self._url} redirects to {response.headers['location']}: name the server's final address"
+            raise RequestRefused(Invalid(message))
+        return response.status_code, response.content
+
+    def _make_unreachable_error(self, error: Exception) -> Away:
+        return Away(f"{self._url} does not answer: {error!r}; look whether it runs and is reached from here")
+
+    def _read(self, status: int, answer: bytes) -> Any:
+        """Return the JSON of a successful response. Raises RequestRefused or Away for others."""
+        if status < _FIRST_FAILING_STATUS:
+            try:
+                return json.loads(answer)
+            except ValueError as error:
+                message = f"{self._url} does not answer as a mnemolog server does"
+                raise Away(message) from error
+        message = f"{self._url} answers {status}: {_read_error(answer)}"
+        if status >= _SERVER_ERROR or status in _AGAIN:
+            raise Away(message)
+        if status in {_UNAUTHENTICATED, _FORBIDDEN}:
+            raise RequestRefused(NotAllowed(message))
+        raise RequestRefused(TooLarge(message) if status == _TOO_LARGE else Invalid(message))
+
+
+def _read_error(answer: bytes) -> str:
+    """Return the message in an error response, or the beginning of its body."""
+    try:
+        return str(json.loads(answer)["error"]["message"])
+    except (ValueError, KeyError, TypeError):
+        return answer[:_QUOTED].decode("utf-8", "replace")

@@ -1,0 +1,267 @@
+"""The folder of an in-process index: its lock, its identity, and the engine's shard in it.
+
+1. The engine opens a folder only while we hold our lock: it takes its own lock only after it has changed files.
+2. The identity (model and dimension) is written last, so a folder that has one is complete.
+3. Each checkpoint records the number of points. If the folder has another number, it is damaged.
+4. A damaged index is never repaired: it starts empty and is filled again from the log.
+
+`push_out` removes erased vectors from the engine's write-ahead log. The engine always keeps the newest full file of
+that log, and cannot truncate it. So the log is filled twice with a meaningless point: then the file with the erased
+vectors is the oldest, and a flush deletes it. The files are made small, so that this writes little.
+
+1. The point is a reserved one that is not counted, so a crash in the middle leaves a valid index.
+2. The file `soiled` beside the shard marks that there is something to remove. It survives the process.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import shutil
+import uuid
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import qdrant_edge as engine
+
+from mnemolog.domain.values.errors import Corrupt, Unavailable
+from mnemolog.files import FileLock
+from mnemolog.projections.embedding.model_files import identify_model
+from mnemolog.projections.vectors.points import OWNER, PARTITION, TENANT
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+_log = logging.getLogger("mnemolog.projections.edge_index.folder")  # operators may filter by the released name
+
+SHARD = "qdrant"
+POINTS, BATCH, DOOMED = "points", "batch", "doomed"
+PARTITIONS = 4096
+_FREE_BYTES = 192 << 20
+"""Free bytes that the engine needs: for its initial files, and for writing to remove erased vectors."""
+_IDENTITY = "index.json"
+_LOCK = "lock"
+_WAL_FILE_BYTES = 512 << 10
+"""Bytes in a file of the engine's log, instead of its 32 MiB."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Identity:  # noqa: PLW1641 -- no hash needed
+    """The model and dimension of the vectors in a folder."""
+
+    model: str
+    dimension: int
+
+    def __eq__(self, other: object) -> bool:
+        """Return whether both are the same model, even if its path is different."""
+        return (
+            isinstance(other, Identity)
+            and self.dimension == other.dimension
+            and identify_model(self.model) == identify_model(other.model)
+        )
+
+
+class Inventory(NamedTuple):
+    """The number of points in an index, without checkpoints, and the number of batches written to it."""
+
+    points: int
+    batches: int
+
+
+@contextmanager
+def lock_folder(folder: Path) -> Iterator[None]:
+    """Lock a folder, which is created if necessary. Raises Unavailable if another process has locked it.
+
+    The lock ends with the process, however that ends, and stays with the folder if it is renamed.
+    """
+    folder.mkdir(parents=True, exist_ok=True)
+    lock = FileLock(folder / _LOCK)
+    if not lock.acquire():
+        message = f"the vector index in {folder} is open in another process; only one can use it"
+        raise Unavailable(message)
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+def require_disk_space(folder: Path) -> None:
+    """Raise Unavailable if the disk is nearly full.
+
+    The engine writes to sparse files that are mapped into memory: on a full disk, the system would kill the process.
+    """
+    free = shutil.disk_usage(folder).free
+    if free < _FREE_BYTES:
+        message = f"the vector index in {folder} needs {_FREE_BYTES >> 20} MiB of free disk space, not {free >> 20}"
+        raise Unavailable(message)
+
+
+def identity_in(folder: Path) -> Identity | None:
+    """Return the model and dimension of a folder's vectors, or None if the folder is incomplete."""
+    try:
+        said = json.loads((folder / _IDENTITY).read_bytes())
+        return Identity(str(said["model"]), int(said["dimension"]))
+    except (OSError, ValueError, TypeError, KeyError):
+        return None
+
+
+def load(folder: Path, *, trusted: bool) -> tuple[engine.EdgeShard, Inventory] | None:
+    """Open the shard of a locked folder, and return it with its inventory; None if there is none, or it is unusable.
+
+    `trusted` says whether the folder has an identity, so that it is complete.
+    """
+    if all(path.name == _LOCK for path in folder.iterdir()):
+        return None
+    try:
+        shard = _load_shard(folder / SHARD)
+        holds = _read_inventory(shard)
+    except BaseException as error:
+        if "WouldBlock" in str(error):  # an older version, which does not use our lock, has it open
+            message = f"the vector index in {folder} is open in another process; only one can use it"
+            raise Unavailable(message) from error
+        # The engine may panic over damaged files, which is no Exception in Python.
+        if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
+            raise
+        _log.warning("the vector index in %s cannot be read and starts empty: %s", folder, error)
+        return None
+    if trusted:
+        return shard, holds
+    shard.close()
+    _log.warning("the vector index in %s is incomplete (no %s) and starts empty", folder, _IDENTITY)
+    return None
+
+
+def _load_shard(path: Path) -> engine.EdgeShard:
+    """Open a shard with small log files. The engine's Python API lacks that option, but its own file has it."""
+    file = path / "edge_config.json"
+    config = json.loads(file.read_bytes())
+    options = {"segment_capacity": _WAL_FILE_BYTES, "segment_queue_len": 0, "retain_closed": 1}
+    if config.get("wal_options") != options:
+        _write_json(file, config | {"wal_options": options})
+    return engine.EdgeShard.load(str(path))
+
+
+def _write_json(path: Path, value: object) -> None:
+    draft = path.with_name(f"{path.name}.new")
+    with draft.open("w", encoding="utf-8") as file:
+        json.dump(value, file)
+        file.flush()
+        os.fsync(file.fileno())
+    draft.replace(path)
+
+
+def _read_inventory(shard: engine.EdgeShard) -> Inventory:
+    """Return the inventory of a shard. Raises Corrupt if it does not match the newest checkpoint."""
+    missing = {TENANT, OWNER, PARTITION} - shard.info().payload_schema.keys()
+    if missing:
+        message = f"its payload indexes are missing: {', '.join(sorted(missing))}"
+        raise Corrupt(message)
+    # With vectors, to check that these can be read.
+    request = engine.ScrollRequest(
+        limit=PARTITIONS, filter=_make_checkpoint_filter(), with_payload=True, with_vector=True
+    )
+    marks = [record.payload or {} for record in shard.scroll(request)[0]]
+    none: dict[str, Any] = {POINTS: 0, BATCH: 0, DOOMED: []}
+    newest = max(marks, key=lambda mark: int(mark[BATCH]), default=none)
+    if newest[DOOMED]:
+        shard.update(engine.UpdateOperation.delete_points(list(newest[DOOMED])))
+    points = points_in(shard)
+    if points != newest[POINTS]:
+        message = f"it should have {newest[POINTS]} points, but has {points}"
+        raise Corrupt(message)
+    return Inventory(points, int(newest[BATCH]))
+
+
+def points_in(shard: engine.EdgeShard) -> int:
+    """Return the number of points in a shard, without checkpoints."""
+    return shard.count(engine.CountRequest()) - shard.count(engine.CountRequest(filter=_make_checkpoint_filter()))
+
+
+def _make_checkpoint_filter() -> engine.Filter:
+    """Return a filter that matches only checkpoints."""
+    return engine.Filter(must_not=[engine.IsEmptyCondition(PARTITION)])
+
+
+def create(folder: Path, identity: Identity) -> engine.EdgeShard:
+    """Create an empty shard. Its identity is written last, so that a folder with one is complete."""
+    (folder / _IDENTITY).unlink(missing_ok=True)
+    shutil.rmtree(folder / SHARD, ignore_errors=True)
+    (folder / SHARD).mkdir()
+    vectors = engine.EdgeVectorParams(size=identity.dimension, distance=engine.Distance.Cosine)
+    engine.EdgeShard.create(str(folder / SHARD), engine.EdgeConfig(vectors=vectors)).close()
+    shutil.rmtree(folder / SHARD / "wal")  # its files are large, and still empty
+    shard = _load_shard(folder / SHARD)
+    for field, schema in (
+        (TENANT, engine.KeywordIndexParams(is_tenant=True)),
+        (OWNER, engine.KeywordIndexParams()),
+        (PARTITION, engine.IntegerIndexParams()),
+    ):
+        shard.update(engine.UpdateOperation.create_field_index(field, schema))
+    shard.flush()
+    _write_json(folder / _IDENTITY, asdict(identity))
+    return shard
+
+
+_PAD = "x" * (_WAL_FILE_BYTES // 2)
+_ROUNDS = 2
+_ENOUGH = 1_024
+"""Writes after which the log must have started another file, even if an earlier release made large ones."""
+
+
+class DirtyMark:
+    """Whether the engine's log in a folder may contain erased vectors."""
+
+    def __init__(self, folder: Path) -> None:
+        """Check whether an earlier process has left any."""
+        self._file = folder / "soiled"
+        self.there = self._file.exists()
+
+    def leave(self) -> None:
+        """Mark the log, before anything is erased."""
+        if not self.there:
+            self._file.touch()
+            self.there = True
+
+    def clear(self) -> None:
+        """Remove the mark, after the erased vectors are gone."""
+        self._file.unlink(missing_ok=True)
+        self.there = False
+
+
+def push_out(
+    shard: engine.EdgeShard,
+    folder: Path,
+    dimension: int,
+    key: uuid.UUID,
+    mark: dict[str, Any],
+    lock: AbstractContextManager[object],
+) -> None:
+    """Fill the log twice, so that the engine deletes its old files.
+
+    `lock` is a lock that is taken for each write only, so that searches can run in between.
+    """
+    pad = engine.Point(key, [0.0] * dimension, {**mark, "pad": _PAD})
+    for _ in range(_ROUNDS):
+        before = _list_closed_files(folder)
+        for _ in range(_ENOUGH):
+            with lock:
+                shard.update(engine.UpdateOperation.upsert_points([pad]))
+            if _list_closed_files(folder) - before:
+                break
+        else:
+            message = (
+                f"the log of the vector index in {folder} does not start another file; erased vectors remain in it"
+            )
+            raise Unavailable(message)
+        shard.flush()
+    with lock:
+        shard.update(engine.UpdateOperation.delete_points([key]))
+
+
+def _list_closed_files(shard: Path) -> set[str]:
+    """Return the names of the full files of the log."""
+    return {path.name for path in (shard / "wal").glob("closed-*")}

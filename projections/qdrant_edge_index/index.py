@@ -1,0 +1,368 @@
+"""The vector index with Qdrant's own engine in this process: one folder on disk, no server.
+
+It gives an embedded server the same search as a distributed one. The folder can be deleted at any time: its content
+comes from the log, so an unreadable index is deleted and filled again, never repaired.
+
+1. Only one process can open the folder; a second one is refused.
+2. The checkpoint of a partition is a reserved point, written last in its batch, in the same record of the engine's
+   write-ahead log. So even after `kill -9`, no checkpoint is ahead of its points.
+3. A folder belongs to one model and dimension, and is refused to any other.
+4. A search is exact and sees whole batches: it compares every point of the scope, without an approximate index.
+5. Removed ids are remembered for an hour, at most the newest 100,000, to ignore late upserts. After a restart this is
+   not needed: replayed upserts are followed by their removal.
+6. Each checkpoint records the number of points. If the folder has another number, it is damaged.
+7. A removed vector is overwritten, in the same record, before it is marked as deleted: the engine alone would leave it
+   in its segment. The checkpoint names the vectors to remove, so `open` can finish what a crash interrupted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Self
+
+import numpy as np
+import qdrant_edge as engine
+
+from mnemolog.domain.ports.storage import VectorHit
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.qdrant_edge_index.folder import (
+    BATCH,
+    DOOMED,
+    PARTITIONS,
+    POINTS,
+    SHARD,
+    DirtyMark,
+    Identity,
+    Inventory,
+    create,
+    identity_in,
+    load,
+    lock_folder,
+    points_in,
+    push_out,
+    require_disk_space,
+)
+from mnemolog.projections.vectors.in_memory import check_vector, similarity_of
+from mnemolog.projections.vectors.points import (
+    OFFSET,
+    OWNER,
+    PARTITION,
+    VERSION,
+    ModelMismatchError,
+    cut_through_equals,
+    lower_threshold,
+    make_checkpoint_id,
+    newest,
+    owner,
+    payload,
+    rank_hits,
+)
+
+
+class ReadWriteLock:
+    """A lock for many readers or one writer, so that searches run in parallel and see whole batches.
+
+    `with sharing:` is for a writer, `with sharing.reading():` for a reader. A waiting writer goes before new readers.
+    """
+
+    def __init__(self) -> None:
+        """Start unlocked."""
+        self._changed = threading.Condition()
+        self._readers = 0
+        self._writers = 0  # inside or waiting
+        self._writing = False
+
+    @property
+    def busy(self) -> bool:
+        """Whether there is a writer, active or waiting, so that a reader may have to wait."""
+        return self._writers > 0
+
+    @contextmanager
+    def lock_for_reading(self) -> Iterator[None]:
+        """Lock for reading, together with other readers."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self._writers)
+            self._readers += 1
+        try:
+            yield
+        finally:
+            with self._changed:
+                self._readers -= 1
+                self._changed.notify_all()
+
+    def __enter__(self) -> None:
+        """Lock for writing, alone."""
+        with self._changed:
+            self._writers += 1
+            self._changed.wait_for(lambda: not self._readers and not self._writing)
+            self._writing = True
+
+    def __exit__(self, *_: object) -> None:
+        """Unlock."""
+        with self._changed:
+            self._writers -= 1
+            self._writing = False
+            self._changed.notify_all()
+
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from numpy.typing import NDArray
+
+    from mnemolog.domain.ports.storage import Point, Scope
+
+_GONE_SECONDS = 3600.0
+_GONE_IDS = 100_000
+_SCRUB_SECONDS = 10.0
+# The write-ahead log shrinks only at a flush, which takes about 30 ms for as many points as this.
+_FLUSH_EVERY = 2_000
+
+
+class EdgeVectors:
+    """Implements the port `Vectors` with an engine shard.
+
+    Any thread may call it. Writers wait for each other, searches at most for one batch.
+    """
+
+    def __init__(
+        self,
+        shard: engine.EdgeShard,
+        holds: Inventory,
+        dimension: int,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        """Use an open shard. Callers use `open` instead."""
+        self._shard = shard
+        self._holds = holds
+        self._dimension = dimension
+        self._gone = _RemovedIds(clock)
+        self._unflushed = 0
+        self._closed = False
+        self._hold = ExitStack()
+        self._folder: Path | None = None
+        self._soil: DirtyMark | None = None
+        self._scrubbed = -_SCRUB_SECONDS
+        self._clock = clock
+        # Two locks, so that searches go on while a writer looks up old vectors or waits for a flush.
+        self._writing = threading.Lock()
+        self._state = ReadWriteLock()
+
+    @classmethod
+    def open(cls, path: str | Path, *, model: str, dimension: int) -> Self:
+        """Open the index of a model in a folder, which is created if necessary.
+
+        1. Raise Unavailable if the folder is open elsewhere, ModelMismatchError if it belongs to another model or
+           dimension.
+        2. Load it. An incomplete or unreadable index is deleted, with a warning, and replaced by an empty one.
+        3. An empty index has no checkpoint, so its owner fills it from the log.
+        """
+        folder = Path(path)
+        wanted = Identity(model, dimension)
+        with ExitStack() as hold:
+            hold.enter_context(lock_folder(folder))
+            require_disk_space(folder)
+            known = identity_in(folder)
+            if known is not None and known != wanted:
+                message = (
+                    f"{folder} holds vectors of {known.model} (dimension {known.dimension}), "
+                    f"not of {wanted.model} (dimension {wanted.dimension}): use another folder, or migrate"
+                )
+                raise ModelMismatchError(message)
+            shard, holds = load(folder, trusted=known is not None) or (create(folder, wanted), Inventory(0, 0))
+            made = cls(shard, holds, dimension)
+            made._folder, made._soil, made._hold = folder / SHARD, DirtyMark(folder), hold.pop_all()
+        return made
+
+    async def checkpoint(self, partition: int) -> int | None:
+        """Return the next fact offset to index, or None if there is none."""
+        with self._state.lock_for_reading():
+            records = self._shard.retrieve([make_checkpoint_id(partition)], [OFFSET], False)  # noqa: FBT003
+        return int(records[0].payload[OFFSET]) if records and records[0].payload else None
+
+    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
+        """Insert or replace newer points, remove those in `gone`, then move the checkpoint.
+
+        If any vector is invalid, nothing is changed.
+        """
+        latest = newest(points, self._dimension)
+        removed = [uuid.UUID(identifier) for identifier in gone]
+        if self._folder:
+            require_disk_space(self._folder)
+        with self._writing:
+            self._gone.add(removed)
+            stored = self._read_versions([*latest, *removed])
+            fresh = {
+                key: (payload(point), vector)
+                for key, (point, vector) in latest.items()
+                if key not in self._gone and stored.get(key, -1) < point.version
+            }
+            upserts = [engine.Point(key, vector, said) for key, (said, vector) in fresh.items()]
+            doomed = [key for key in dict.fromkeys(removed) if key in stored]
+            added = sum(key not in stored for key in fresh)
+            holds = Inventory(self._holds.points + added - len(doomed), self._holds.batches + 1)
+            mark = {
+                PARTITION: partition,
+                OFFSET: checkpoint,
+                POINTS: holds.points,
+                BATCH: holds.batches,
+                DOOMED: [str(key) for key in doomed],
+            }
+            if doomed and self._soil:
+                self._soil.leave()
+            blank = [0.0] * self._dimension
+            blanks = [engine.Point(key, blank, {}) for key in doomed]
+            with self._state:
+                try:
+                    self._upsert([*upserts, *blanks, engine.Point(make_checkpoint_id(partition), blank, mark)])
+                    if doomed:
+                        self._shard.update(engine.UpdateOperation.delete_points(list(doomed)))
+                except BaseException:
+                    holds = holds._replace(points=points_in(self._shard))
+                    raise
+                finally:
+                    self._holds = holds
+            self._unflushed += len(fresh) + len(doomed) + 1
+            if self._unflushed >= _FLUSH_EVERY:
+                self._shard.flush()
+                self._unflushed = 0
+
+    async def purge(self, gone: Sequence[str]) -> None:
+        """Remove points of a folder's only partition ahead of its checkpoint, and scrub at once."""
+        await self.apply(0, (), gone, await self.checkpoint(0) or 0)
+        self._scrubbed = self._clock() - 2 * _SCRUB_SECONDS
+        await self.scrub()
+
+    async def scrub(self) -> bool:
+        """Remove erased vectors from the engine's own log; return whether that was done.
+
+        At most once in ten seconds, as it flushes the index twice.
+        """
+        soil = self._soil
+        folder = self._folder
+        if soil is None or folder is None or not soil.there or self._clock() - self._scrubbed < _SCRUB_SECONDS:
+            return False
+        require_disk_space(folder)
+        self._scrubbed = self._clock()
+        mark = {PARTITION: PARTITIONS, OFFSET: 0, POINTS: 0, BATCH: 0, DOOMED: []}
+        with self._writing:
+            push_out(self._shard, folder, self._dimension, make_checkpoint_id(PARTITIONS), mark, self._state)
+            soil.clear()
+        return True
+
+    def _upsert(self, points: list[engine.Point]) -> None:
+        self._shard.update(engine.UpdateOperation.upsert_points(points))
+
+    def _read_versions(self, keys: Sequence[uuid.UUID]) -> dict[uuid.UUID, int]:
+        """Return the stored version of each id that exists.
+
+        Conditional writes are not needed, as only this process writes.
+        """
+        records = self._shard.retrieve(list(keys), [VERSION], False)  # noqa: FBT003
+        return {uuid.UUID(str(record.id)): int((record.payload or {}).get(VERSION, -1)) for record in records}
+
+    async def search(
+        self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
+    ) -> Sequence[VectorHit]:
+        """Return the `top` nearest points of the scope, or of those points in it whose ids are in `among`.
+
+        1. Ask for one more than wanted.
+        2. If that one is as similar as the last wanted one, the engine has chosen arbitrarily among equals: ask for all
+           that are as similar. All cosines below 0 count as equal.
+        3. Sort by similarity and id, and cut.
+        """
+        query = check_vector(vector, self._dimension)
+        if top < 1:
+            return []
+        whose = owner(scope)
+        some = None if among is None else set(among)
+        if self._state.busy:
+            return await asyncio.to_thread(self._search, whose, query, top, some)
+        # The engine keeps Python's global lock while it searches, so another thread would only add its own time.
+        return self._search(whose, query, top, some)
+
+    def _search(self, whose: str, query: NDArray[np.float32], top: int, some: set[str] | None) -> list[VectorHit]:
+        mine = _make_filter(whose, some)
+        with self._state.lock_for_reading():
+            if self._closed:
+                message = "the vector index was closed during the search; try again shortly"
+                raise Unavailable(message)
+            hits = self._find_nearest(query, mine, top + 1)
+            if cut_through_equals(hits, top):
+                members = self._shard.count(engine.CountRequest(filter=mine))
+                hits = self._find_nearest(query, mine, members, lower_threshold(hits[top]))
+        return rank_hits(hits, top)
+
+    def _find_nearest(
+        self, query: NDArray[np.float32], mine: engine.Filter, limit: int, above: float | None = None
+    ) -> list[VectorHit]:
+        request = engine.SearchRequest(
+            query=engine.Query.Nearest(query.tolist()),
+            limit=limit,
+            filter=mine,
+            params=engine.SearchParams(exact=True),
+            with_payload=[VERSION],
+            score_threshold=above,
+        )
+        return [
+            VectorHit(str(found.id), (found.payload or {})[VERSION], similarity_of(found.score))
+            for found in self._shard.search(request)
+        ]
+
+    async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
+        """Return those of these ids that have a point."""
+        with self._state.lock_for_reading():
+            found = self._read_versions([uuid.UUID(identifier) for identifier in identifiers])
+        return [identifier for identifier in identifiers if uuid.UUID(identifier) in found]
+
+    async def count(self) -> int:
+        """Return the number of points, without checkpoints."""
+        with self._state.lock_for_reading():
+            return self._holds.points
+
+    async def close(self) -> None:
+        """Flush everything to disk and release the folder. Calling it again does nothing."""
+        with self._writing, self._state:
+            if not self._closed:
+                self._closed = True
+                with self._hold:
+                    try:
+                        self._shard.flush()
+                    finally:
+                        self._shard.close()
+
+
+class _RemovedIds:
+    """Recently removed ids, oldest first, limited in age and number."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._since: dict[uuid.UUID, float] = {}
+
+    def __contains__(self, key: uuid.UUID) -> bool:
+        return key in self._since
+
+    def add(self, keys: Iterable[uuid.UUID]) -> None:
+        now = self._clock()
+        for key in keys:
+            self._since.pop(key, None)
+            self._since[key] = now
+        while self._since:
+            oldest = next(iter(self._since))
+            if len(self._since) <= _GONE_IDS and now - self._since[oldest] <= _GONE_SECONDS:
+                break
+            del self._since[oldest]
+
+
+def _make_filter(whose: str, some: Iterable[str] | None = None) -> engine.Filter:
+    # The owner's digest includes the tenant, and each further condition would make a search a fifth slower.
+    conditions: list[Any] = [engine.FieldCondition(OWNER, match=engine.MatchValue(whose))]
+    if some is not None:
+        conditions.append(engine.HasIdCondition(set(some)))
+    return engine.Filter(must=conditions)

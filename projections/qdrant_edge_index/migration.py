@@ -1,0 +1,119 @@
+"""Change the embedding model of an in-process index, while its server continues with the old model.
+
+1. The new index is filled from the log, in a folder beside the old one. Its checkpoint is in it, so an interrupted
+   migration continues where it stopped.
+2. Once the new index has been compared with the old one, it is marked as ready. Only a ready index is ever used.
+3. The next server that starts with the new model takes it over. It deletes the old index first, because erasures would
+   no longer reach it, then renames the new one. If it is killed in between, the next start continues.
+4. Erasures do not reach an index that waits beside the old one either. So it is deleted if no server takes it over
+   within some days; it can be made again from the log.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import os
+import shutil
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.files import WINDOWS
+from mnemolog.projections.qdrant_edge_index.folder import Identity, identity_in, lock_folder
+
+_log = logging.getLogger("mnemolog.projections.edge_index.migration")  # operators may filter by the released name
+_READY = "ready"
+_PATIENCE_SECONDS = 3 * 86_400
+"""Seconds until a waiting index is deleted: there may be a weekend between the migration and the restart."""
+
+
+def locate_other_index(folder: Path, wanted: Identity) -> Path:
+    """Return the folder where the index of another model is, or where it is to be created."""
+    digest = hashlib.sha256(f"{wanted.model}\n{wanted.dimension}".encode()).hexdigest()[:12]
+    # An existing index is found by its identity, even if its model had another path then.
+    known = (made for made in list_pending_indexes(folder) if identity_in(made) == wanted)
+    return next(known, folder.with_name(f"{folder.name}-{digest}"))
+
+
+def list_pending_indexes(folder: Path) -> Sequence[Path]:
+    """Return the folders of indexes made beside this one that no server has taken over yet, ready or not."""
+    return sorted(folder.parent.glob(f"{folder.name}-{'[0-9a-f]' * 12}"))
+
+
+def mark_ready(made: Path) -> None:
+    """Mark an index as ready to be taken over."""
+    (made / _READY).touch()
+
+
+def hand_over(made: Path) -> None:
+    """Give a closed index to the owner of the data folder, if root has made it."""
+    if not WINDOWS and os.geteuid() == 0:
+        above = made.parent.stat()
+        for path in (*made.rglob("*"), made):  # the folder last: until then, nobody else can change what is in it
+            os.chown(path, above.st_uid, above.st_gid, follow_symlinks=False)
+
+
+def is_ready(folder: Path, wanted: Identity) -> bool:
+    """Return whether a complete index of this model is waiting beside the folder."""
+    made = locate_other_index(folder, wanted)
+    return (made / _READY).exists() and identity_in(made) == wanted
+
+
+def take_over(folder: Path, wanted: Identity) -> bool:
+    """Replace the index in a folder by the one of this model that waits beside it; return whether that was done.
+
+    If the folder already belongs to this model, nothing is done: the waiting index is older. Raises Unavailable if
+    another process has either of them open.
+    """
+    if identity_in(folder) == wanted or not is_ready(folder, wanted):
+        return False
+    made = locate_other_index(folder, wanted)
+    with _lock_to_move(folder, made):
+        shutil.rmtree(folder, ignore_errors=True)
+        made.rename(folder)
+        (folder / _READY).unlink(missing_ok=True)
+    _log.info("the vector index now uses the model %s", wanted.model)
+    return True
+
+
+@contextmanager
+def _lock_to_move(*folders: Path) -> Iterator[None]:
+    """Keep others out of indexes that are renamed or deleted. Raises Unavailable if one is open."""
+    with ExitStack() as locks:
+        for folder in folders:
+            locks.enter_context(lock_folder(folder))
+        if WINDOWS:  # it refuses both while any file is open there, our locks included
+            locks.close()
+        yield
+
+
+def models_in(folder: Path) -> Iterator[str]:
+    """Yield the models of the indexes that the next server may use: those ready beside a folder, then its own."""
+    for made in (*(made for made in list_pending_indexes(folder) if os.access(made / _READY, os.R_OK)), folder):
+        if found := identity_in(made):
+            yield found.model
+
+
+def drop(made: Path) -> None:
+    """Delete an index that was made beside another. Raises Unavailable if it is open or cannot be deleted."""
+    try:
+        with _lock_to_move(made):
+            shutil.rmtree(made)
+    except OSError as error:
+        message = f"the vector index in {made} cannot be removed: {error.strerror}"
+        raise Unavailable(message) from error
+
+
+def drop_forgotten(folder: Path) -> None:
+    """Delete indexes that have waited for days and that nobody has open."""
+    for made in list_pending_indexes(folder):
+        ready = made / _READY
+        try:
+            if time.time() - (ready if ready.exists() else made).stat().st_mtime > _PATIENCE_SECONDS:
+                drop(made)
+                _log.info("deleted the vector index in %s, which no server has taken over", made)
+        except (OSError, Unavailable) as error:
+            _log.warning("an unused vector index could not be deleted: %s", error)

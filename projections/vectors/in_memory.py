@@ -1,0 +1,144 @@
+"""The vector index in memory: brute force in numpy, for unit tests and simulations.
+
+It implements the whole port `Vectors` without an engine or a disk, and gives the other implementations something exact
+to be compared with.
+
+1. Results are exact: every point of the scope is compared, each by the same sum in the same order. So equal vectors
+   have equal similarities, and are then ordered by id.
+2. Removed ids are remembered as long as the object exists.
+3. Nothing is stored elsewhere; `close` deletes everything.
+4. Any thread may call it: one lock protects everything.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from mnemolog.domain.ports.storage import VectorHit
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from numpy.typing import NDArray
+
+    from mnemolog.domain.ports.storage import Point, Scope
+
+
+class _StoredVector(NamedTuple):
+    version: int
+    scope: Scope
+    vector: NDArray[np.float32]
+
+
+def check_vector(vector: Sequence[float], dimension: int) -> NDArray[np.float32]:
+    """Return a vector as float32. Raises ValueError for a wrong dimension or numbers that are not finite.
+
+    Otherwise an index would accept vectors that no search can find.
+    """
+    row = np.asarray(vector, dtype=np.float32)
+    if row.shape != (dimension,):
+        message = f"a vector of dimension {dimension} is needed, not one of shape {row.shape}"
+        raise ValueError(message)
+    if not np.isfinite(row).all():
+        message = "a vector must have finite numbers only"
+        raise ValueError(message)
+    return row
+
+
+def similarity_of(cosine: float) -> float:
+    """Return a cosine as a similarity in 0..1: negative cosines become 0, and rounding errors above 1 become 1."""
+    return min(1.0, max(0.0, cosine))
+
+
+def _normalise_vector(vector: NDArray[np.float32]) -> NDArray[np.float32]:
+    """Return the vector scaled to length 1. A vector of zeros stays as it is, and is similar to nothing."""
+    return vector / np.float32(float(np.linalg.norm(vector)) or 1.0)
+
+
+class InMemoryVectors:
+    """Implements the port `Vectors` with a dictionary."""
+
+    def __init__(self, dimension: int) -> None:
+        """Start empty, for vectors of `dimension` numbers."""
+        self._dimension = dimension
+        self._lock = threading.Lock()
+        self._forget()
+
+    def _forget(self) -> None:
+        self._points: dict[str, _StoredVector] = {}
+        self._scopes: dict[Scope, set[str]] = {}
+        self._gone: set[str] = set()
+        self._checkpoints: dict[int, int] = {}
+
+    async def checkpoint(self, partition: int) -> int | None:
+        """Return the next fact offset to index, or None if there is none."""
+        with self._lock:
+            return self._checkpoints.get(partition)
+
+    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
+        """Insert or replace newer points, remove those in `gone`, and move the checkpoint.
+
+        If any vector is invalid, nothing is changed.
+        """
+        vectors = [check_vector(point.vector, self._dimension) for point in points]
+        with self._lock:
+            self._gone.update(gone)
+            for point, vector in zip(points, vectors, strict=True):
+                self._upsert(point, vector)
+            for identifier in gone:
+                self._remove(identifier)
+            self._checkpoints[partition] = checkpoint
+
+    def _upsert(self, point: Point, vector: NDArray[np.float32]) -> None:
+        stored = self._points.get(point.id)
+        if point.id in self._gone or (stored is not None and stored.version >= point.version):
+            return
+        self._remove(point.id)
+        self._points[point.id] = _StoredVector(point.version, point.scope, _normalise_vector(vector))
+        self._scopes.setdefault(point.scope, set()).add(point.id)
+
+    def _remove(self, identifier: str) -> None:
+        stored = self._points.pop(identifier, None)
+        if stored is None:
+            return
+        members = self._scopes[stored.scope]
+        members.discard(identifier)
+        if not members:
+            del self._scopes[stored.scope]
+
+    async def search(
+        self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
+    ) -> Sequence[VectorHit]:
+        """Return the `top` nearest points of the scope: best first, equal similarities by id."""
+        query = _normalise_vector(check_vector(vector, self._dimension))
+        with self._lock:
+            members = self._scopes.get(scope, set())
+            some = members if among is None else members.intersection(among)
+            found = [(identifier, self._points[identifier]) for identifier in some]
+        if not found:
+            return []
+        # No matrix product: BLAS may round equal rows differently, depending on their position.
+        cosines = (np.stack([stored.vector for _, stored in found]) * query).sum(axis=1, dtype=np.float64)
+        hits = [
+            VectorHit(identifier, stored.version, similarity_of(float(cosine)))
+            for (identifier, stored), cosine in zip(found, cosines, strict=True)
+        ]
+        return sorted(hits, key=lambda hit: (-hit.similarity, hit.id))[: max(0, top)]
+
+    async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
+        """Return those of these ids that have a point."""
+        with self._lock:
+            return [identifier for identifier in identifiers if identifier in self._points]
+
+    async def count(self) -> int:
+        """Return the number of points."""
+        with self._lock:
+            return len(self._points)
+
+    async def close(self) -> None:
+        """Delete everything."""
+        with self._lock:
+            self._forget()

@@ -1,0 +1,39 @@
+"""The examples and the manual's programs, run as their readers would."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+_ROOT = Path(__file__).parents[2]
+
+
+def run_example(name: str, *arguments: str, said: str = "") -> str:
+    """Run an example in a process of its own; return what it prints."""
+    environment = {**os.environ, "PYTHONPATH": str(_ROOT)}
+    command = [sys.executable, f"examples/{name}", *arguments]
+    done = subprocess.run(command, cwd=_ROOT, env=environment, input=said, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def read_programs(page, language="python"):
+    """Return the blocks of code on a page of the manual."""
+    return re.findall(rf"```{language}\n(.*?)```", (_ROOT / "docs" / page).read_text("utf-8"), re.DOTALL)
+
+
+def fill_in(program, values):
+    """Put a test's addresses and credentials in place of a page's."""
+    for printed, real in values.items():
+        assert printed in program
+        program = program.replace(printed, real)
+    return program
+
+
+def run_program(program, **names):
+    """Run a page's program in this process; return its variables."""
+    exec(program, names)  # noqa: S102 -- the manual's own
+    return names

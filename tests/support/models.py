@@ -1,0 +1,105 @@
+"""A language model that says what a test wants: a server of our own that speaks OpenAI's protocol."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler
+from typing import Any
+
+from tests.support.web import WebRequest, served
+
+TOKENS = 100
+Reply = Callable[[BaseHTTPRequestHandler], None]
+
+
+class Model:
+    """Remembers what it was asked, and answers with `says`: memories, or whatever writes an answer."""
+
+    def __init__(self) -> None:
+        """Find nothing until told otherwise."""
+        self.url = ""
+        self.asked: list[tuple[dict[str, str], dict[str, Any]]] = []
+        self.says: list[tuple[str, list[int]]] | Reply = []
+        self.before: Callable[[], None] = lambda: None
+
+    def reset(self):
+        """Take notes, and forget what was asked."""
+        self.asked, self.says, self.before = [], take_notes, lambda: None
+        return self
+
+    def once(self, action):
+        """Do something while the next question is being answered."""
+
+        def before():
+            self.before = lambda: None
+            action()
+
+        self.before = before
+
+    @property
+    def questions(self):
+        return [body["messages"][-1]["content"] for _, body in self.asked]
+
+    def answer(self, handler: BaseHTTPRequestHandler) -> None:
+        """Answer a request."""
+        body = handler.body = json.loads(handler.rfile.read(int(handler.headers["content-length"])))
+        self.asked.append(({name.lower(): value for name, value in handler.headers.items()}, body))
+        says = self.says
+        self.before()
+        if callable(says):
+            says(handler)
+        else:
+            said(handler, json.dumps({"memories": [{"text": text, "events": events} for text, events in says]}))
+
+
+def take_notes(handler):
+    """Note each sentence of the user that begins with "I" or "My"; it outdates one with the same first three words."""
+    lines = [json.loads(line) for line in handler.body["messages"][-1]["content"].splitlines()]
+    if "new" in lines[0]:
+        answer = {
+            line["number"]: next(
+                (to for to, old in line["old"].items() if old.split()[:4] == line["new"].split()[:4]), "none"
+            )
+            for line in lines
+        }
+    else:
+        texts = " ".join(line["text"] for line in lines if line["by"] == "user")
+        answer = {"memories": [f"Noted: {sentence}" for sentence in re.findall(r"\b(?:I|My) [^.?]+\.", texts)]}
+    said(handler, json.dumps(answer))
+
+
+def said(handler: BaseHTTPRequestHandler, content: object, finish_reason: str = "stop") -> None:
+    """Write what a model has said as the protocol has it."""
+    choice = {"message": {"role": "assistant", "content": content}, "finish_reason": finish_reason}
+    written(handler, 200, json.dumps({"choices": [choice], "usage": {"total_tokens": TOKENS}}).encode())
+
+
+def written(handler: BaseHTTPRequestHandler, status: int, body: bytes, **headers: str) -> None:
+    """Write any answer."""
+    handler.send_response(status)
+    for name, value in {"content-length": str(len(body)), **headers}.items():
+        handler.send_header(name, value)
+    handler.end_headers()
+    handler.wfile.write(body)
+
+
+@contextmanager
+def serving() -> Iterator[Model]:
+    """Serve a model on a free port of this machine."""
+    model = Model()
+
+    def answer(request: WebRequest) -> None:
+        if request.path != "/v1/chat/completions":
+            written(request, 404, b"")
+            return
+        try:
+            model.answer(request)
+        except OSError:  # who asked has gone
+            request.close_connection = True
+
+    with served(answer) as url:
+        model.url = f"{url}/v1"
+        yield model

@@ -1,0 +1,159 @@
+"""Redis servers for tests, and where they come from.
+
+In this order: a server named in the environment, a container, a program that is started here (`deploy.stack`). Servers
+that a test kills are always processes of its own. The last lines of a run say which was used. Tests whose server cannot
+be started are skipped with the reason.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cache
+from pathlib import Path
+
+from deploy.stack.kafka import CannotStart
+from deploy.stack.redis_program import redis_program
+from tests.support import containers
+from tests.support.containers import skip_or_fail
+from tests.support.used_servers import note_server
+from tests.support.waiting import until
+
+NAMED = "MNEMOLOG_TEST_REDIS"
+SLOTS = 16_384
+_BUS_OFFSET = 10_000
+
+
+@cache
+def version(program: str) -> str:
+    """Return the version of a server's program."""
+    text = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout
+    return text.split()[2].removeprefix("v=")
+
+
+class RedisServer:
+    """A server of a test's own, with an append-only file, on a Unix socket in a folder of its own."""
+
+    def __init__(self, *settings: str, port: int = 0) -> None:
+        """Start it, with further settings of its command line."""
+        try:
+            program = redis_program()
+        except CannotStart as error:
+            skip_or_fail(f"no Redis to start: {error}")
+        self.folder = Path(tempfile.mkdtemp(prefix="mnemolog-redis-"))  # short: a socket's path has 107 bytes
+        self._socket = self.folder / "s"
+        self.command = [str(program), "--port", str(port), "--unixsocket", str(self._socket)]
+        self.command += ["--dir", str(self.folder)]
+        self.command += ["--appendonly", "yes", "--save", "", "--loglevel", "warning", "--daemonize", "no", *settings]
+        self.url = f"unix://{self._socket}"
+        self.start()
+
+    def start(self) -> None:
+        """Start it on what its folder holds, and wait until it answers."""
+        note_server("Redis", f"{self.command[0]}, version {version(self.command[0])}, started here")
+        log = (self.folder / "log").open("ab")
+        self._process = subprocess.Popen(self.command, stdout=log, stderr=log)
+        log.close()
+        for _ in range(500):
+            if self.ask("PING") == "+PONG":
+                return
+            if self._process.poll() is not None:
+                break
+            time.sleep(0.02)
+        skip_or_fail(f"Redis does not start: {(self.folder / 'log').read_text()[-500:]}")
+
+    def ask(self, *words: str) -> str:
+        """Send one command, apart from any client, and return the first line of the answer; empty if nobody answers."""
+        with socket.socket(socket.AF_UNIX) as line:
+            line.settimeout(10)
+            try:
+                line.connect(str(self._socket))
+                line.sendall(" ".join(words).encode() + b"\r\n")
+                return line.recv(4096).decode().partition("\r\n")[0]
+            except OSError:
+                return ""
+
+    def kill(self) -> None:
+        """Kill it with -9."""
+        self._process.send_signal(signal.SIGKILL)
+        self._process.wait()
+
+    def restart(self) -> None:
+        """Kill it with -9 and start it again."""
+        self.kill()
+        self.start()
+
+    def flush(self) -> None:
+        """Lose everything."""
+        assert self.ask("FLUSHALL") == "+OK"
+
+    def remove(self) -> None:
+        """Kill it and remove its folder."""
+        self.kill()
+        shutil.rmtree(self.folder, ignore_errors=True)
+
+
+@cache
+def shared_redis() -> str:
+    """Return the URL of one server for the whole run, which nobody kills or flushes; skip where there is none."""
+    if named := os.environ.get(NAMED):
+        note_server("Redis", f"the server that {NAMED} names")
+        return named
+    try:
+        url = containers.redis()
+    except containers.NotHad:
+        pass
+    else:
+        note_server("Redis", f"a container of {containers.REDIS_IMAGE}")
+        return url
+    server = RedisServer()
+    atexit.register(server.remove)
+    return server.url
+
+
+@contextmanager
+def run_cluster() -> Iterator[str]:
+    """Run three nodes that have a third of the slots each, and yield the URL of the first."""
+    with ExitStack() as stack:
+        nodes: dict[int, RedisServer] = {}
+        for number in range(3):
+            port = free_port()
+            node = nodes[port] = RedisServer("--cluster-enabled", "yes", port=port)
+            stack.callback(node.remove)
+            # With equal epochs, a slot that moves before the nodes have settled them may end up without an owner.
+            assert node.ask("CLUSTER", "SET-CONFIG-EPOCH", str(number + 1)) == "+OK"
+            slots = range(SLOTS * number // 3, SLOTS * (number + 1) // 3)
+            for at in range(0, len(slots), 500):
+                assert node.ask("CLUSTER", "ADDSLOTS", *map(str, slots[at : at + 500])) == "+OK"
+        first, *others = nodes
+        for port in others:
+            assert nodes[first].ask("CLUSTER", "MEET", "127.0.0.1", str(port)) == "+OK"
+        until(lambda: all(node.ask("SET", "up", "1").startswith(("+OK", "-MOVED")) for node in nodes.values()))
+        yield f"redis://127.0.0.1:{first}"
+
+
+@cache
+def shared_cluster() -> str:
+    """Return the URL of one cluster for the whole run, in which nobody moves a slot."""
+    stack = ExitStack()
+    atexit.register(stack.close)
+    return stack.enter_context(run_cluster())
+
+
+def free_port() -> int:
+    """Return a port that is free, as is the port of a cluster's bus above it."""
+    while True:
+        with socket.socket() as probe, socket.socket() as bus:
+            probe.bind(("127.0.0.1", 0))
+            port: int = probe.getsockname()[1]
+            with suppress(OSError, OverflowError):
+                bus.bind(("127.0.0.1", port + _BUS_OFFSET))
+                return port

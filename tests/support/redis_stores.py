@@ -1,0 +1,87 @@
+"""Redis stores for tests: each in a corner of its own of a server."""
+
+from __future__ import annotations
+
+import uuid
+
+from mnemolog.projections.redis_store import client
+from mnemolog.projections.redis_store.client import RedisTransport
+from mnemolog.projections.redis_store.packing import pack_row, unpack_fields, unpack_places
+from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
+from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.projections.redis_store.versions import RedisVersions
+from tests.support.redis_servers import shared_redis
+
+
+def forged(row, **fields):
+    """Return a stored row with other fields."""
+    return pack_row("key", unpack_fields(row, "key") | fields, unpack_places(row))
+
+
+class Corner:
+    """A deployment's name that nobody else uses, and what lies under it."""
+
+    def __init__(self, url: str | None = None) -> None:
+        """Take a server, the shared one if none is named."""
+        self.url = url or shared_redis()
+        self.app = f"test-{uuid.uuid4().hex}"
+        self._opened: list[RedisTransport | RedisStore] = []
+
+    def store(self, version: str | None = None) -> RedisStore:
+        """Open a store, as another process would."""
+        opened = RedisStore(client.connect(self.url), app=self.app, version=version)
+        self._opened.append(opened)
+        return opened
+
+    def wire(self) -> RedisTransport:
+        """Return a way to the server."""
+        opened = RedisTransport(client.connect(self.url))
+        self._opened.append(opened)
+        return opened
+
+    async def close(self) -> None:
+        """Close whatever was opened here, on the same loop."""
+        while self._opened:
+            await self._opened.pop().close()
+
+    def versions(self) -> RedisVersions:
+        """Return the versions."""
+        return RedisVersions(self.wire(), self.app)
+
+    async def keys(self, version: str = "*") -> list[str]:
+        """Return every key of a version, of all if none is named."""
+        return [key.decode() for key in await self._each_node(f"{name_release(self.app)}:{version}:*", "KEYS")]
+
+    async def clear(self) -> None:
+        """Remove everything."""
+        await self._each_node(f"{self.app}:*", "UNLINK")
+
+    async def _each_node(self, pattern: str, what: str) -> list[bytes]:
+        """Find keys on every node, of which a cluster has several, and remove them there if told so."""
+        wire, found = self.wire(), list[bytes]()
+        spread = [PartitionKeys(self.app, "1", partition).checkpoint for partition in range(16)]
+        for key in spread:
+            await wire.ask(("GET", key))  # so it is known which node has it
+        for node in wire.nodes(spread):
+            async with wire.link(node) as link:
+                (keys,) = await link.ask(("KEYS", pattern))
+                if what == "UNLINK":
+                    await link.ask(*((what, key) for key in keys))
+            found += keys
+        await wire.close()
+        return sorted(found)
+
+
+class PassingRedisStore(RedisStore):
+    """A store of an empty log, which clears its corner when it is closed."""
+
+    def __init__(self, url: str | None = None) -> None:
+        """Open it, on the shared server if none is named."""
+        self.corner = Corner(url)
+        super().__init__(client.connect(self.corner.url), app=self.corner.app)
+        self.expect(0, 0)
+
+    async def close(self) -> None:
+        """Remove what was written."""
+        await self.corner.clear()
+        await super().close()

@@ -1,0 +1,82 @@
+"""The folders beside an in-process index, in which migrations make the indexes of other models."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+import qdrant_edge as engine
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
+from mnemolog.projections.qdrant_edge_index.folder import SHARD, Identity, identity_in, lock_folder
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+from mnemolog.projections.qdrant_edge_index.migration import (
+    drop_forgotten,
+    hand_over,
+    list_pending_indexes,
+    locate_other_index,
+    mark_ready,
+    take_over,
+)
+
+pytestmark = pytest.mark.unit
+
+
+def made(folder: Path, model: str) -> Path:
+    """Make an index of a model in its place beside the one that counts."""
+    place = locate_other_index(folder, Identity(model, 2))
+    asyncio.run(EdgeVectors.open(place, model=model, dimension=2).close())
+    return place
+
+
+def test_an_index_is_taken_over_whatever_path_its_model_has_by_now(tmp_path: Path) -> None:
+    """A migration names the model's folder as its shell sees it, the server as its settings do."""
+    folder = tmp_path / "vectors"
+    mark_ready(made(folder, "models/e5@0123456789ab"))
+    assert not take_over(folder, Identity("/srv/models/e5@ba9876543210", 2))
+    assert take_over(folder, Identity("/srv/models/e5@0123456789ab", 2))
+    assert identity_in(folder) == Identity("models/e5@0123456789ab", 2)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can make files for another user")
+def test_an_index_that_root_has_made_belongs_to_the_server(tmp_path: Path) -> None:
+    """Who migrates a service's folder with sudo need not know its user."""
+    os.chown(tmp_path, 65_534, 65_533)
+    index = made(tmp_path / "vectors", "e5@0123456789ab")
+    hand_over(index)
+    assert {(path.stat().st_uid, path.stat().st_gid) for path in (index, *index.rglob("*"))} == {(65_534, 65_533)}
+
+
+def test_guarantee_7_an_index_that_nobody_takes_over_goes_by_itself(tmp_path: Path) -> None:
+    """Days after it was ready, or begun if it never was; not while somebody works on it. The one that counts stays."""
+    folder = tmp_path / "vectors"
+    asyncio.run(EdgeVectors.open(folder, model="old@1", dimension=2).close())
+    ready, begun, worked, fresh = (made(folder, f"{name}@1") for name in ("ready", "begun", "worked", "fresh"))
+    mark_ready(ready)
+    mark_ready(fresh)
+    long_ago = (1_000_000_000.0, 1_000_000_000.0)
+    for path in (folder, ready / "ready", begun, worked, fresh):
+        os.utime(path, long_ago)
+    with lock_folder(worked):
+        drop_forgotten(folder)
+        assert set(list_pending_indexes(folder)) == {worked, fresh}
+    drop_forgotten(folder)
+    assert list_pending_indexes(folder) == [fresh]
+    assert identity_in(folder) == Identity("old@1", 2)
+
+
+def test_an_index_that_an_older_version_serves_is_left_alone(tmp_path: Path) -> None:
+    """Its process knows no lock of ours: what the engine says of its own counts, and nothing is taken for damaged."""
+    folder = tmp_path / "vectors"
+    asyncio.run(EdgeVectors.open(folder, model="old@1", dimension=2).close())
+    older = engine.EdgeShard.load(str(folder / SHARD))
+    with pytest.raises(Unavailable, match="open in another process"):
+        EdgeVectors.open(folder, model="old@1", dimension=2)
+    with pytest.raises(Unavailable, match="another process has"):
+        EdgeDump(folder)
+    older.flush()
+    older.close()
+    asyncio.run(EdgeVectors.open(folder, model="old@1", dimension=2).close())

@@ -1,0 +1,254 @@
+"""Questions: words beside meaning, conditions before the cut, and answers while the index is behind."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.ports.search import SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.storage import Checkpoint, Point, Scope
+from mnemolog.domain.values.conditions import parse
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.records import START
+from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore
+from mnemolog.projections.search import ScopedSearch
+from mnemolog.projections.vectors.in_memory import InMemoryVectors
+from mnemolog.projections.views import keys
+from tests.doubles.store import MemoryStore
+
+pytestmark = pytest.mark.unit
+
+SCOPE = Scope("acme", "bot", "ann")
+
+
+class Angles:
+    """An embedder whose texts begin with their angle to the x axis, in degrees."""
+
+    model = "angles@1"
+    dimension = 2
+
+    def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
+        """Return unit vectors."""
+        angles = [math.radians(float(text.split()[0])) for text in texts]
+        return [(math.cos(angle), math.sin(angle)) for angle in angles]
+
+
+class Memories:
+    """Memories in views and, unless told otherwise, in the index."""
+
+    def __init__(self, wait: float = 60) -> None:
+        """Start empty; `wait` is how long a strict question waits."""
+        self.store = MemoryStore()
+        self.vectors = InMemoryVectors(2)
+        self.offset = 0
+        self.texts: dict[str, str] = {}
+        self.search = ScopedSearch(self.store, self.vectors, Angles(), self.wait_indexed, wait=wait)
+
+    async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
+        """Wait in vain if the index is behind: nothing indexes here."""
+        reached = (await self.vectors.checkpoint(partition) or 0) >= offset
+        await asyncio.sleep(0 if reached else seconds)
+        return reached
+
+    async def add(self, text: str, scope: Scope = SCOPE, *, indexed: bool = True, **metadata: Any) -> None:
+        """Keep a memory."""
+        identifier = f"01990000-0000-8000-8000-{self.offset:012}"
+        self.texts[identifier] = text
+        key, said = keys.memory(scope.tenant, identifier), canonical_json.text(metadata) if metadata else None
+        row = {"id": identifier, "agent": scope.agent, "invoker": scope.invoker, "content": text, "text_version": 0}
+        await self.write(
+            Put(key, row | {"metadata": said}),
+            Rank(key, "changed", keys.index("changed", *scope), self.offset),
+            Rank(key, "owner", keys.index("memories", scope.tenant, "owner", scope.agent, scope.invoker), self.offset),
+        )
+        if indexed:
+            (vector,) = Angles().embed([text])
+            await self.vectors.apply(0, [Point(identifier, 0, scope, vector)], [], self.offset)
+
+    async def remove(self, text: str) -> None:
+        """Take a memory from the views alone."""
+        identifier = next(identifier for identifier, known in self.texts.items() if known == text)
+        await self.write(Drop(keys.memory(SCOPE.tenant, identifier)))
+
+    async def write(self, *ops: Op) -> None:
+        """Change the views."""
+        self.offset += 1
+        await self.store.apply(0, self.offset - 1, ops, Checkpoint(self.offset, START))
+
+    async def ask(self, text: str, scope: Scope = SCOPE, **options: Any) -> SearchAnswer:
+        """Ask."""
+        where = parse(options.pop("where", {}))
+        return await self.search.find(scope, SearchQuestion(text, where=where, **options))
+
+    async def find(self, text: str, scope: Scope = SCOPE, **options: Any) -> list[str]:
+        """Ask; return the texts that were found."""
+        answer = await self.ask(text, scope, **options)
+        scores = [hit.score for hit in answer.hits]
+        assert scores == sorted(scores, reverse=True)
+        assert all(0 < score <= 1 for score in scores)
+        return [self.texts[hit.memory["id"]] for hit in answer.hits]
+
+
+def test_each_way_finds_what_it_can_and_both_together_find_both() -> None:
+    """What both ways find stands first; a similarity is told wherever the index is asked."""
+
+    async def story() -> None:
+        memories = Memories()
+        for text in ("80 invoice 0815", "10 something alike", "20 invoice for somebody", "75 nothing of it"):
+            await memories.add(text)
+        assert await memories.find("0 invoice 0815", mode="words") == ["80 invoice 0815", "20 invoice for somebody"]
+        assert (await memories.find("0 invoice 0815", mode="meaning"))[:2] == [
+            "10 something alike",
+            "20 invoice for somebody",
+        ]
+        both = await memories.ask("0 invoice 0815")
+        assert [memories.texts[hit.memory["id"]] for hit in both.hits] == [
+            "20 invoice for somebody",
+            "10 something alike",
+            "80 invoice 0815",
+            "75 nothing of it",
+        ]
+        assert all(hit.similarity is not None for hit in both.hits)
+        assert all(hit.similarity is None for hit in (await memories.ask("0 invoice", mode="words")).hits)
+
+    asyncio.run(story())
+
+
+def test_guarantee_8_no_other_owners_texts_enter_an_answer() -> None:
+    """Neither as hits nor by how rare they make a word."""
+
+    async def story() -> None:
+        memories = Memories()
+        for text in ("10 red hat", "10 old dog", "10 red car"):
+            await memories.add(text)
+        before = await memories.ask("10 red dog")
+        for n in range(50):
+            await memories.add(f"10 dog {n}", Scope("acme", "bot", "bob"))
+            await memories.add(f"10 red dog {n}", Scope("bolt", "bot", "ann"))
+        assert await memories.ask("10 red dog") == before
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("mode", ["both", "meaning", "words"])
+def test_conditions_hold_before_the_hits_are_cut(mode: str) -> None:
+    """One memory in five hundred fits, and is found behind all the others."""
+
+    async def story() -> None:
+        memories = Memories()
+        for n in range(500):
+            await memories.add(f"{n / 100} tea", topic="drinks", n=n)
+        await memories.add("80 tea", topic="ui", n=500)
+        assert await memories.find("0 tea", mode=mode, where={"topic": "ui"}, limit=1) == ["80 tea"]
+        assert set(await memories.find("0 tea", mode=mode, where={"n": {"$gte": 499}})) == {"4.99 tea", "80 tea"}
+        assert len(await memories.find("0 tea", mode=mode, limit=7, where={"topic": {"$ne": "ui"}})) == 7
+
+    asyncio.run(story())
+
+
+def test_a_threshold_cuts_by_similarity_whatever_the_words_say() -> None:
+    """And without one the best come back, however unlike they are."""
+
+    async def story() -> None:
+        memories = Memories()
+        await memories.add("85 0815")
+        await memories.add("10 other")
+        assert await memories.find("0 0815", threshold=0.5) == ["10 other"]
+        assert set(await memories.find("0 0815")) == {"85 0815", "10 other"}
+        with pytest.raises(ValueError, match="threshold"):
+            SearchQuestion("0815", mode="words", threshold=0.5)
+
+    asyncio.run(story())
+
+
+def test_an_answer_tells_how_many_memories_are_not_indexed_yet() -> None:
+    """Words find them meanwhile; a strict question is refused instead."""
+
+    async def story() -> None:
+        memories = Memories(wait=0.1)
+        await memories.add("10 indexed")
+        await memories.add("20 other", indexed=False)
+        await memories.add("30 fresh", indexed=False)
+        answer = await memories.ask("0 fresh")
+        assert answer.waiting == 2
+        assert {(memories.texts[hit.memory["id"]], hit.similarity is None) for hit in answer.hits} == {
+            ("10 indexed", False),
+            ("30 fresh", True),
+        }
+        with pytest.raises(Unavailable, match="behind"):
+            await memories.ask("0 fresh", strict=True)
+        assert (await memories.ask("0 fresh", mode="words", strict=True)).waiting == 0
+
+    asyncio.run(story())
+
+
+def test_guarantee_7_what_has_gone_is_not_found_by_its_words() -> None:
+    """Not even right after a search that has read them."""
+
+    async def story() -> None:
+        memories = Memories()
+        await memories.add("10 secret")
+        await memories.add("20 plain")
+        assert await memories.find("0 secret", mode="words") == ["10 secret"]
+        await memories.remove("10 secret")
+        assert await memories.find("0 secret", mode="words") == []
+        assert await memories.find("0 secret") == ["20 plain"]
+
+    asyncio.run(story())
+
+
+def test_an_owner_without_memories_is_answered_at_once() -> None:
+    """There is nothing to wait for."""
+    assert asyncio.run(Memories().ask("0 anything", strict=True)) == SearchAnswer([])
+
+
+def test_changed_metadata_count_at_once_and_mean_what_lists_mean() -> None:
+    """A memory that has only got other metadata is found by the new ones, whatever was asked before."""
+
+    async def story() -> None:
+        memories = Memories()
+        said: dict[str, Any] = {}
+        for n, value in enumerate((1, True, "1", None, [1, 2], 2.5, "ui")):
+            await memories.add(f"10 same {n}", value=value)
+            said[f"10 same {n}"] = {"value": value}
+        await memories.add("10 same bare")
+        said["10 same bare"] = {}
+        wanted = ({"value": 1}, {"value": True}, {"value": None}, {"value": {"$gte": 2}}, {"value": {"$ne": "ui"}})
+        for turn in range(3):
+            for where in wanted:
+                for mode in ("both", "meaning", "words"):
+                    fitting = {text for text, metadata in said.items() if parse(where).holds(metadata)}
+                    assert set(await memories.find("10 same", where=where, mode=mode)) == fitting, (turn, where, mode)
+            text = f"10 same {turn}"
+            said[text] = {"value": "ui"}
+            identifier = next(identifier for identifier, known in memories.texts.items() if known == text)
+            key = keys.memory(SCOPE.tenant, identifier)
+            changed = Put(key, {"metadata": canonical_json.text(said[text])})
+            await memories.write(changed, Rescore(key, "changed", memories.offset))
+
+    asyncio.run(story())
+
+
+def test_a_memory_added_during_a_strict_search_does_not_fail_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The index has the earlier one ahead of its checkpoint, so it is looked up before and after the ranking."""
+
+    async def story() -> None:
+        memories = Memories(wait=0.1)
+        await memories.add("10 earlier", indexed=False)
+        (identifier,), (vector,) = memories.texts, Angles().embed(["10"])
+        await memories.vectors.apply(0, [Point(identifier, 0, SCOPE, vector)], [], 0)
+        search = memories.vectors.search
+
+        async def add_and_search(*arguments):
+            await memories.add("20 later", indexed=False)
+            return await search(*arguments)
+
+        monkeypatch.setattr(memories.vectors, "search", add_and_search)
+        assert await memories.find("0", mode="meaning", strict=True) == ["10 earlier"]
+
+    asyncio.run(story())
