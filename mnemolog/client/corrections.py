@@ -60,6 +60,8 @@ class _Plan:
     __slots__ = ()
 
     def __init__(self, *values: Any, apply: Callable[..., Any] | None = None, **named: Any) -> None:
+        if values and callable(values[-1]):  # It was a field of `UndoPlan` once, and programs may pass it last.
+            values, apply = values[:-1], values[-1]
         super().__init__(*values, **named)
         object.__setattr__(self, "apply", apply or Applier())
 

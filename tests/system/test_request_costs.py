@@ -45,6 +45,8 @@ def list_all_reads(ids, erasures):
             for path in ("/memories/search", "/messages/search", "/context")
         ),
         ("POST", "/index", {"user": "ann"}),
+        ("GET", "/memories/count?user=ann", None),
+        ("GET", f"/messages/{ids['message']}", None),
         ("POST", "/v1/admin/retentionConfig/preview", {"messageDays": 30}),
     ]
 

@@ -73,14 +73,14 @@ class _Block:
         return lead[-_LONGEST_LEAD_CHARACTERS:] if announces or labels else ""
 
 
-def read_notes(lines: Iterable[str], name: str, origin: str) -> Iterator[ExportedMemory]:
+def read_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
     """Yield the notes, each known by its text. `origin` tells their file from others of the same `name`."""
     for block, lead in _attach_leads(_settle_sections(_split_blocks(_mark_code(_skip_front_matter(lines))))):
         headings = [_CLOSING_HASHES.sub("", heading) for heading in block.section.headings.values()]
         labels = [label.rstrip(" :\uff1a")[:_LONGEST_LEAD_CHARACTERS] for label in (*headings, lead) if label]
         text = f"{' / '.join(labels)}: {block.text}" if labels else block.text
         section = headings[-1].removesuffix(":") if headings else ""
-        metadata = {"source": name, ORIGIN: hash_text(origin)} | ({"section": section} if section else {})
+        metadata = {"source": name, ORIGIN: hash_text(origin or name)} | ({"section": section} if section else {})
         former_key = f"notes/{hash_text(block.section.name + block.text)}"
         yield ExportedMemory(f"notes/{hash_text(text)}", text, metadata=metadata, former_key=former_key)
 
