@@ -187,7 +187,7 @@ class TermIndex:
         rarity = self._compute_idf(having) ** WEIGHTS.rarity_power * factors
         rarity = np.rint(rarity / (rarity.sum() or 1.0) * _OF_RARITY) / _OF_RARITY / _OF_WEIGHTS
         usual = _round_mean_length(self._length, self._many)
-        scores = [np.zeros(0)]
+        scores: list[NDArray[Any]] = [np.zeros(0)]
         for part, (many, narrow_places, often) in zip(self._parts, postings, strict=True):
             places = narrow_places.astype(np.intp)
             penalties = WEIGHTS.bm25_k1 * (1 - WEIGHTS.bm25_b + WEIGHTS.bm25_b / usual * part.lengths)

@@ -204,4 +204,6 @@ def _take_use(key: bytes | None, value: bytes | None, found: dict[bytes, LastUse
             case {"tenant": str(tenant), "actor": str(actor), "at": int(at)}:
                 found[key] = LastUse(tenant, actor, at)
                 return
+            case _:
+                pass
     _log.warning("skipped a credential's last use that cannot be read")

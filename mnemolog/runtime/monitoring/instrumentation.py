@@ -136,7 +136,7 @@ class WatchedSearch:
         self._search = search
         self._metrics = metrics
         metrics.search_cache.set_function(search.measure_cache)
-        metrics.unembedded.set_function(search.count_backlog)
+        metrics.message_backlog.set_function(search.count_backlog)
 
     async def search(self, scope: Scope, query: str, threshold: float, top: int) -> Sequence[FoundMemory]:
         """Search, and measure the time."""

@@ -106,7 +106,7 @@ class Metrics:
         self.search_cache = Gauge(
             "mnemolog_search_cache_bytes", "Memory that holds the indexes of people searched lately.", registry=registry
         )
-        self.unembedded = Gauge(
+        self.message_backlog = Gauge(
             "mnemolog_messages_unembedded", "Messages of those people that wait for a vector.", registry=registry
         )
 
