@@ -255,10 +255,10 @@ def bind_socket(settings: Settings) -> socket.socket:
     return listening
 
 
-def announce(settings: Settings, listening: socket.socket, source: str) -> str:
+def announce(settings: Settings, listening: socket.socket, source: str | None) -> str:
     """Accept connections and print the address. Connections are accepted first, so that readers can connect at once.
 
-    Returns the address under which this machine reaches the server.
+    Without a `source`, the address is not printed. Returns the address under which this machine reaches the server.
     """
     try:
         listening.listen(_BACKLOG)
@@ -266,7 +266,8 @@ def announce(settings: Settings, listening: socket.socket, source: str) -> str:
         raise _explain_bind_error(settings, error) from error
     host, port = listening.getsockname()[:2]
     address = f"[{host}]" if ":" in host else host
-    sys.stdout.write(f"mnemolog serves http://{address}:{port} from {source}\n")
+    if source is not None:
+        sys.stdout.write(f"mnemolog serves http://{address}:{port} from {source}\n")
     if settings.no_auth:
         sys.stdout.write("WARNING: no authentication: everyone who reaches this address reads and writes everything\n")
     sys.stdout.flush()

@@ -99,19 +99,23 @@ class Answers(UseCases):
                 user=memory["invoker"],
                 agent=memory["agent"],
             )
-        message = await self.ports.queries.message(ctx.tenant, identifier)
-        if message is None or not ctx.principal.sees(message["invoker"]):
+        row = await self.ports.queries.message(ctx.tenant, identifier)
+        if row is None or not ctx.principal.sees(row["invoker"]):
             return GivenItem(id=identifier, version=version, status="erased")
-        status = "withdrawn" if message.get("withdrawn") else "unchanged"
+        message = Message.from_row(row)
+        status = "withdrawn" if message.withdrawn else "unchanged"
         return GivenItem(
             id=identifier,
             version=version,
             status=status,
             kind="message",
-            text=message["content"],
-            user=message["invoker"],
-            agent=message["agent"],
-            conversation=message["group"],
+            text=row["content"],
+            user=message.user,
+            agent=message.agent,
+            conversation=message.conversation,
+            role=message.role,
+            name=message.name,
+            created=message.created,
         )
 
     async def _find_question(self, tenant: str, answer: MessageRow) -> str | None:

@@ -146,7 +146,10 @@ class MessagePage(ResultModel, title="Talk"):
 
 
 class ConversationSummary(ResultModel, title="Conversation"):
-    """A conversation: how many messages it has, and when the first and the last were said."""
+    """A conversation: how many messages it has, and when the first and the last were said.
+
+    A conversation without a `title` has a `first_line`: up to 120 characters of the dialogue's beginning.
+    """
 
     name: str
     user: str
@@ -155,9 +158,10 @@ class ConversationSummary(ResultModel, title="Conversation"):
     created: Timestamp
     updated: Timestamp
     title: str | None = None
+    first_line: str | None = None
 
     @classmethod
-    def from_talk(cls, talk: ConversationSpan) -> Self:
+    def from_talk(cls, talk: ConversationSpan, first_line: str | None = None) -> Self:
         """Return what the views say of a conversation."""
         return cls(
             name=talk.first["group"],
@@ -167,6 +171,7 @@ class ConversationSummary(ResultModel, title="Conversation"):
             created=_format_time(talk.first),
             updated=_format_time(talk.last),
             title=talk.title,
+            first_line=first_line,
         )
 
 

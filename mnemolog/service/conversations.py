@@ -24,6 +24,7 @@ from mnemolog.service.conversation_models import (
     NewMessages,
 )
 from mnemolog.service.errors import ServiceError, invalid_argument, not_found_error, rejection_error
+from mnemolog.service.first_line import find_first_line
 from mnemolog.service.models import make_part
 from mnemolog.service.ownership import delete_owned, normalize_id
 from mnemolog.service.paging import (
@@ -63,7 +64,11 @@ class Conversations(UseCases):
         talks = found[: request.limit]
         self.ports.record_usage(ctx, "list", len(talks), agent=wanted.agent, invoker=wanted.invoker)
         cursor = format_cursor(talks[-1].last) if len(found) > len(talks) else None
-        return ConversationPage(items=[ConversationSummary.from_talk(talk) for talk in talks], next=cursor)
+        items = [
+            ConversationSummary.from_talk(talk, await find_first_line(self.ports.queries, ctx.tenant, talk))
+            for talk in talks
+        ]
+        return ConversationPage(items=items, next=cursor)
 
     @use_case()
     async def messages(self, ctx: Context, request: MessageQuery) -> MessagePage:

@@ -146,6 +146,7 @@ class TurnContext(ResultModel):
 class GivenItem(ResultModel):
     """Something that an answer was given: its `text` then, and now. What the reader may not see looks erased.
 
+    A message has its `conversation`, the `role` and `name` of its speaker, and the time when it was said, `created`.
     Once the texts of a record exceed 8 MiB, further items are `truncated`: they have only the beginning of their texts.
     """
 
@@ -158,6 +159,9 @@ class GivenItem(ResultModel):
     user: str | None = None
     agent: str | None = None
     conversation: str | None = None
+    role: Role | None = None
+    name: str | None = None
+    created: Timestamp | None = None
     truncated: bool = False
 
 

@@ -220,6 +220,8 @@ def test_a_guess_uses_its_turn_and_no_search_of_an_operator(tab, house, token, m
 
 def test_a_learned_memory_shows_its_origin_and_is_erased_with_it(tab, memory):
     learn_move(memory, "lea")
+    visit(tab, "person/lea/assistant/changes")
+    assert (tab.text().count("message added by"), tab.text().count("read for learning")) == (3, 0)
     visit(tab, "person/lea")
     tab.click("Lisbon")
     pane = read_pane(tab, "Learned from")

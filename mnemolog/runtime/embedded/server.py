@@ -46,7 +46,8 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
 
         parts.on_failure(end)
         with parts:
-            url = announce(settings, listening, str(settings.data.resolve()))
+            # A temporary server has no token, so its bare address would only lead to a sign-in page.
+            url = announce(settings, listening, None if on_start else str(settings.data.resolve()))
             with publish_address(folder.path, url), announce_search_ready(parts.index.check_health):
                 if on_start:
                     on_start(url)

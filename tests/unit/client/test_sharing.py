@@ -1,6 +1,7 @@
 """Several programs on one folder."""
 
 import asyncio
+import itertools
 import json
 import os
 import shutil
@@ -181,7 +182,9 @@ def test_the_console_runs_without_a_server_and_makes_way_for_one(folder, start):
     with Memory(folder) as memory:
         memory.add("tea", user="ann")
         console = start("-m", "mnemolog.runtime.cli", "console", "--data")
-        link = next(line for line in console.stdout if b"#once=" in line).decode().strip()
+        lines = itertools.chain([console.first_line], map(bytes.decode, console.stdout))
+        link = next(line for line in lines if "http://" in line).strip()
+        assert "#once=" in link
         assert httpx.get(link, follow_redirects=True, timeout=60).status_code == 200
         start("-m", "mnemolog.runtime.cli", "serve", "--port", "0", "--data")
         assert console.wait() == 0

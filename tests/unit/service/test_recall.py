@@ -133,3 +133,30 @@ def test_among_equals_the_identical_text_comes_first(call, say, find):
         assert find(text, limit=1) == [text]
         for mode in ("both", "meaning", "words"):
             assert call("memories.search", query=text, user="ann", mode=mode, limit=1)["items"][0]["text"] == text
+
+
+def test_a_record_tells_who_said_a_message_and_when(call, context, say):
+    question = say("tea?", name="Ann B.", created="2024-05-09T08:00:00Z")
+    given = [{"id": row["id"], "version": 1} for row in (question, say("secret", user="bob", name="Bob"))]
+    answer = say("yes", "assistant", given=given)
+    items = call("answers.given", context("ann"), id=answer["id"])["items"]
+    assert [(item["role"], item["name"], item["created"]) for item in items] == [
+        ("user", "Ann B.", question["created"]),
+        (None, None, None),
+    ]
+    assert question["created"].startswith("2024-05-09T08:00")
+
+
+def test_an_untitled_conversation_is_listed_with_the_first_line_of_its_dialogue(call, say):
+    def read_first_line():
+        return call("conversations.page", user="ann")["items"][0]["first_line"]
+
+    say("You are helpful.", "system")
+    assert read_first_line() is None
+    question = say("\n```python\n  print(1)\r\n```\nWhy?")
+    say("tea " * 100, "assistant")
+    assert read_first_line() == "print(1)"
+    call("conversations.delete_message", id=question["id"])
+    assert read_first_line() == "tea " * 29 + "tea…"
+    say("Thanks", title="Tea")
+    assert read_first_line() is None

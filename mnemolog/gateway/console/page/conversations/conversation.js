@@ -2,6 +2,7 @@
 
 import { readPages } from "../frame/api.js";
 import { $, downloadJson, fill, h, userText } from "../frame/dom.js";
+import { shorten } from "../frame/format.js";
 import { makeLink, showPastBanner, trackScreen } from "../frame/frame.js";
 import { createSlider } from "../frame/time.js";
 import { eraseConversation, eraseMessage } from "../memories/erase.js";
@@ -9,7 +10,7 @@ import { undoConversation } from "../memories/undo.js";
 import { loadHistory, loadOwner } from "../people/owner.js";
 import { fetchLogCursor, watchOwner } from "../people/watching.js";
 import { showGiven } from "./given.js";
-import { labelTechnical, nameSpeaker, renderMessages } from "./messages.js";
+import { labelTechnical, nameConversation, nameSpeaker, renderMessages } from "./messages.js";
 
 export async function showConversation(user, agent, name) {
   const isCurrent = trackScreen();
@@ -57,12 +58,15 @@ export async function showConversation(user, agent, name) {
     "div.title",
     back,
     h("span.quiet", "/"),
-    h("h1", { title: name }, userText(summary.title || name)),
+    h("h1", { title: name }, userText(summary.title || shorten(nameConversation(summary), 48))),
     watchOwner(owner, cursor),
     h("span.gap"),
-    h("button.little", { onclick: () => undoConversation(owner, name) }, "Undo…"),
-    h("button.little", { onclick: () => downloadJson("conversation.json", messages.map(toExported)) }, "Export"),
-    h("button.little.danger", { onclick: () => eraseConversation(owner, summary) }, "Erase conversation…"),
+    h(
+      "div.tools",
+      h("button.little", { onclick: () => undoConversation(owner, name) }, "Undo…"),
+      h("button.little", { onclick: () => downloadJson("conversation.json", messages.map(toExported)) }, "Export"),
+      h("button.little.danger", { onclick: () => eraseConversation(owner, summary) }, "Erase conversation…"),
+    ),
   );
   fill($("main"), h("div.head.ruled", title, owner.entries.length > 0 && createSlider(owner.entries, draw)), area);
   draw();

@@ -7,7 +7,7 @@ import { formatActor, formatMoment, shorten } from "../frame/format.js";
 import { renderLater } from "../frame/forms.js";
 import { hasRight, makeLink, showPane } from "../frame/frame.js";
 import { linkToMemory } from "../memories/labels.js";
-import { linkToMessage } from "./messages.js";
+import { cutExcerpt, linkToMessage, nameConversation, nameSpeaker } from "./messages.js";
 
 const SINCE = { retired: "Retired since.", withdrawn: "Withdrawn since." };
 
@@ -57,6 +57,20 @@ function renderGuess(rows, query) {
   ];
 }
 
+/** Return who said a message, when, and in which conversation. */
+function renderOrigin(owner, message) {
+  const { user, agent, conversation, created } = message;
+  const isOwn = user === owner.user && agent === owner.agent;
+  const summary = isOwn && owner.conversations.find(({ name }) => name === conversation);
+  return [
+    h("b", userText(nameSpeaker(message))),
+    ` · ${formatMoment(created)} · in “`,
+    h("span", { title: conversation }, userText(summary ? shorten(nameConversation(summary), 48) : conversation)),
+    "”",
+    !isOwn && [" of ", userText(user), " with ", userText(agent)],
+  ];
+}
+
 function renderItem(owner, item) {
   const { id, kind, status, text, current_text: current } = item;
   if (status === "erased") return h("li.hit.quiet", "Erased since, or not visible to you.");
@@ -64,13 +78,10 @@ function renderItem(owner, item) {
   const change = owner.entries.findLast((entry) => entry.id === id && entry.fields.content);
   return h(
     "li.hit",
-    h(
-      "a",
-      { href: kind === "memory" ? linkToMemory(target) : linkToMessage(target) },
-      userText(shorten(text ?? `Unknown version ${item.version}`, 240)),
-    ),
-    " ",
-    h("span.chip", kind),
+    h("p.origin.quiet.small", kind === "memory" ? h("b", "Memory") : renderOrigin(owner, item)),
+    kind === "memory"
+      ? h("a", { href: linkToMemory(target) }, userText(shorten(text ?? `Unknown version ${item.version}`, 240)))
+      : h("a", { href: linkToMessage(target) }, userText(cutExcerpt(text))),
     text &&
       current &&
       text !== current &&

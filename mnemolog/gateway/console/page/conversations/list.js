@@ -5,7 +5,7 @@ import { h, renderRow, userText } from "../frame/dom.js";
 import { plural, shorten } from "../frame/format.js";
 import { renderLater } from "../frame/forms.js";
 import { formatShownTime, hasRight, makeLink, route } from "../frame/frame.js";
-import { linkToMessage, nameSpeaker } from "./messages.js";
+import { linkToMessage, nameConversation, nameSpeaker } from "./messages.js";
 
 const HITS = 30;
 const LEAD = 60;
@@ -25,16 +25,20 @@ export function renderSessions(person) {
   );
 }
 
+/** Programs know a conversation by its name, so the name stands beside a first line. */
+const renderNameChip = ({ title, first_line: firstLine, name }) =>
+  !title && firstLine && [" ", h("span.chip", userText(name))];
+
 export function renderConversations(owner, conversations) {
   if (route.q) return renderLater(() => searchMessages(owner, route.q));
   const rows = conversations
     .toSorted((a, b) => Date.parse(b.updated) - Date.parse(a.updated))
-    .map(({ name, title, updated, messages }) =>
+    .map((summary) =>
       renderRow(
-        updated,
-        userText(title || name),
-        plural(messages, "message"),
-        makeLink(["talk", owner.user, owner.agent, name]),
+        summary.updated,
+        [userText(nameConversation(summary)), renderNameChip(summary)],
+        plural(summary.messages, "message"),
+        makeLink(["talk", owner.user, owner.agent, summary.name]),
       ),
     )
     .concat(renderSessions(owner.person));
@@ -46,7 +50,7 @@ async function searchMessages({ user, agent, conversations }, query) {
     method: "POST",
     body: { user, agent, query, limit: HITS, until: formatShownTime() },
   });
-  const titles = new Map(conversations.map(({ name, title }) => [name, title]));
+  const titles = new Map(conversations.map((summary) => [summary.name, nameConversation(summary)]));
   const rows = items.map((hit) =>
     renderRow(
       hit.created,

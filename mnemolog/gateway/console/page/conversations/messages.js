@@ -4,17 +4,21 @@ import { parseJson } from "../frame/api.js";
 import { fill, h, userText } from "../frame/dom.js";
 import { formatActor, formatMoment, formatTime, shorten } from "../frame/format.js";
 import { makeLink, route } from "../frame/frame.js";
+import { renderMarkdown, stripMarkdown } from "../frame/markdown.js";
 
 const LONG = 1500;
 
 export const linkToMessage = ({ user, agent, conversation, id }) =>
   makeLink(["talk", user, agent, conversation], { id, at: null });
 export const nameSpeaker = ({ name, role, user, agent }) => name ?? { user, assistant: agent }[role] ?? role;
+export const nameConversation = ({ title, first_line: firstLine, name }) =>
+  title || (firstLine ? stripMarkdown(firstLine) : name);
+export const cutExcerpt = (text) => stripMarkdown(shorten(text, 240));
 
 export function renderQuote(message) {
   return h(
     "li.hit",
-    h("a", { href: linkToMessage(message) }, userText(shorten(message.text, 240))),
+    h("a", { href: linkToMessage(message) }, userText(cutExcerpt(message.text))),
     h("p.quiet.small", formatMoment(message.created)),
   );
 }
@@ -61,9 +65,32 @@ export function renderMessages(messages, renderExtra = () => null) {
 
 function renderBody({ text, technical }) {
   if (technical) return h("details.technical", h("summary", technical), h("pre.code", text));
-  const more = text.length > LONG && h("button.link", { onclick: () => fill(bubble, userText(text)) }, "Show all");
-  const bubble = h("div.bubble", userText(shorten(text, LONG)), more && [" ", more]);
-  return bubble;
+  const body = h("div.said");
+  let whole = text.length <= LONG;
+  function draw(asWritten) {
+    const shown = whole ? text : shorten(text, LONG);
+    const formatted = renderMarkdown(shown);
+    const hasMarks = formatted.querySelector(":not(p), p[class]") !== null;
+    function showAll() {
+      whole = true;
+      draw(asWritten);
+    }
+    function toggleMarks() {
+      draw(!asWritten);
+      body.querySelector(".marks").focus();
+    }
+    fill(
+      body,
+      h(
+        "div.bubble",
+        hasMarks && !asWritten ? formatted : userText(shown),
+        !whole && [" ", h("button.link", { onclick: showAll }, "Show all")],
+      ),
+      hasMarks && h("button.link.small.marks", { onclick: toggleMarks }, asWritten ? "Show formatted" : "Show as written"),
+    );
+  }
+  draw(false);
+  return body;
 }
 
 /** Return a label for a message that is not part of the dialogue, else null. */

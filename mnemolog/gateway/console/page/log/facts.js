@@ -8,7 +8,7 @@ import { undoWriter } from "../memories/undo.js";
 import { offerReceipt } from "./erasures.js";
 
 const VERBS = {
-  "memory-added": "added",
+  "memory-added": "memory added",
   "memory-retired": "retired",
   "memory-restored": "restored",
   "message-read": "read for learning",
@@ -16,8 +16,8 @@ const VERBS = {
   "message-reinstated": "reinstated",
   "memory-updated": "changed",
   "memory-deleted": "deleted",
-  "message-added": "written",
-  "event-appended": "written",
+  "message-added": "message added",
+  "event-appended": "message added",
   "event-updated": "changed",
   "event-deleted": "deleted",
   "session-created": "opened",
@@ -48,8 +48,12 @@ export const KINDS = {
     "retention-set",
   ],
 };
+const marksUnread = (entry) => entry.changes?.some(({ field, after }) => field === "unread" && after);
+/** Learning marks each message that it has read, which changes nothing of the message. */
+export const isReadMark = (entry) => entry.what === "message-read" && !marksUnread(entry);
+
 export function describeAction(entry) {
-  if (entry.changes?.some(({ field, after }) => field === "unread" && after)) return "to be learned again";
+  if (marksUnread(entry)) return "to be learned again";
   return VERBS[entry.what] ?? entry.what.replaceAll("-", " ");
 }
 

@@ -122,7 +122,9 @@ export function erasePerson(user) {
           "p",
           { role: "status" },
           h("span.sign.tiny.inline", { "aria-hidden": "true" }, "✓"),
-          "Nothing is left of this person in the log, the views or the files.",
+          result.spoke_in.length
+            ? "This person’s own data is gone from the log, the views and the files."
+            : "Nothing is left of this person in the log, the views or the files.",
         ),
         similar,
         renderProperties([["Erasure", h("code", result.id)]]),
@@ -182,7 +184,16 @@ const renderSpeech = (conversations) =>
   conversations.length > 0 &&
   h(
     "p.note.then",
-    "What a speaker of this name said in the conversations of these people is not included: ",
-    renderNames([...new Set(conversations.map(({ user }) => user))]),
-    ". Delete those messages there.",
+    "A speaker of this name also has messages in other people’s conversations, which are not included: ",
+    conversations.map(({ user, agent, conversation }, n) => [
+      n > 0 && ", ",
+      h(
+        "a",
+        { href: makeLink(["talk", user, agent, conversation], { at: null }) },
+        userText(user),
+        " / ",
+        userText(conversation),
+      ),
+    ]),
+    ". If that is the same person, erase those messages there.",
   );

@@ -43,12 +43,14 @@ export function selectState(owner) {
   if (route.at === null) return owner;
   const memories = new Map();
   const conversations = new Map();
+  const firstLines = new Map(owner.conversations.map((summary) => [summary.name, summary.first_line]));
   for (const { id, what, time, fields } of selectEntries(owner)) {
     if (what === "message-added") {
       const { title, messages = 0 } = conversations.get(fields.group) ?? {};
       conversations.set(fields.group, {
         name: fields.group,
         title: fields.title ?? title,
+        first_line: firstLines.get(fields.group),
         messages: messages + 1,
         updated: fields.created ?? time,
       });

@@ -79,6 +79,7 @@ export async function showPeople() {
       found = wanted ? rows.filter((one) => normalizeName(one.user).toLowerCase().includes(wanted)) : rows;
     count.textContent = `${wanted ? `${found.length.toLocaleString("en")} of ` : ""}${plural(rows.length, "person", "people")}${more ? ", loading more" : ""}`;
     first = wanted && found[0]?.user;
+    table.whole.classList.toggle("no-spaces", !rows.some(({ spaces, sessions }) => spaces || sessions));
     table.set(found);
     none.hidden = found.length > 0 || more;
   }
@@ -92,6 +93,7 @@ export async function showPeople() {
         h("button.little", { onclick: () => addMemory() }, "Add memory…"),
       ),
       h("div.tools", filter),
+      h("p.quiet.small", "The counts are of all agents, and include retired memories."),
     ),
     page = [top, h("div.spaced"), table.whole, none];
   const order = (items) => {

@@ -7,7 +7,7 @@ import { formatActor, plural, shorten } from "../frame/format.js";
 import { createSearch } from "../frame/forms.js";
 import { explainAuditor, hasRight, makeLink, navigate, route, showPastBanner, trackScreen } from "../frame/frame.js";
 import { createSlider } from "../frame/time.js";
-import { describeAction, renderFactText } from "../log/facts.js";
+import { describeAction, isReadMark, renderFactText } from "../log/facts.js";
 import { showMemory } from "../memories/details.js";
 import { addMemory } from "../memories/edit.js";
 import { forgetMatches } from "../memories/erase.js";
@@ -40,7 +40,7 @@ export async function showPerson(user, agent, tab = "memories") {
   let reads = [];
   function draw() {
     const { memories, retired, conversations } = selectState(owner);
-    const entries = selectEntries(owner);
+    const entries = selectEntries(owner).filter((entry) => !isReadMark(entry));
     const tabs = [
       ["memories", "Memories", memories.length, () => renderMemories(owner, memories)],
       [

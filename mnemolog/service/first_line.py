@@ -1,0 +1,35 @@
+"""The line by which a reader recognizes a conversation that has no title."""
+
+from __future__ import annotations
+
+import re
+
+from mnemolog.domain.ports.queries import ConversationSpan, Filter, MessageRow, Queries
+from mnemolog.domain.speech import NO_WORDS
+
+_MAX_CHARACTERS = 120
+_OPENING_MESSAGES = 5
+_LINE = re.compile(rf"^[ \t]*(?!```|~~~)(\S.{{0,{_MAX_CHARACTERS}}})", re.MULTILINE)
+"""The beginning of a line that is neither empty nor the fence of a block of code."""
+
+
+async def find_first_line(queries: Queries, tenant: str, talk: ConversationSpan) -> str | None:
+    """Return the first line of the dialogue; None if there is a title, or no dialogue in the opening messages."""
+    if talk.title:
+        return None
+    if line := _cut_line(talk.first):
+        return line
+    wanted = Filter(agent=talk.first["agent"], invoker=talk.first["invoker"], group=talk.first["group"])
+    rows = await queries.messages(tenant, wanted, 0, _OPENING_MESSAGES)
+    return next(filter(None, map(_cut_line, rows)), None)
+
+
+def _cut_line(row: MessageRow) -> str | None:
+    """Instructions are the same in every conversation, and what was undone must not name one."""
+    if row["role"] not in {"USER", "ASSISTANT"} or row.get("withdrawn") or row["content"] == NO_WORDS:
+        return None
+    match = _LINE.search(row["content"])
+    if match is None:
+        return None
+    line = match[1].rstrip()
+    return line if len(line) <= _MAX_CHARACTERS else f"{line[: _MAX_CHARACTERS - 1]}…"
