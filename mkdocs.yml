@@ -11,7 +11,7 @@ validation:
 theme:
   name: material
   font: false # nothing is fetched from elsewhere
-  features: [navigation.sections, navigation.indexes, content.code.copy, toc.follow]
+  features: [navigation.sections, content.code.copy, toc.follow]
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
@@ -24,7 +24,7 @@ markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences
 nav:
-  - mnemolog: index.md
+  - Overview: index.md
   - Start:
       - A chat that remembers: tutorial.md
       - Concepts: concepts.md
