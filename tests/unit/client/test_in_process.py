@@ -93,11 +93,11 @@ def test_a_folder_whose_opening_is_interrupted_can_be_opened_again(tmp_path: Pat
             signal.raise_signal(signal.SIGINT)
             return running(*arguments)
 
-        running, opening.Parts = opening.Parts, begin
+        running, opening.EmbeddedApplication = opening.EmbeddedApplication, begin
         try:
             Memory(sys.argv[1])
         except KeyboardInterrupt:
-            opening.Parts = running
+            opening.EmbeddedApplication = running
             print(Memory(sys.argv[1]).add("x", user="ann").text)
     """
     done = program(text, tmp_path)

@@ -154,9 +154,9 @@ def test_the_garbage_collector_may_find_a_memory_while_another_is_opened(start):
 import gc
 from mnemolog.runtime.sharing import holder
 gc.disable()
-memory.cycle, build = memory, holder.Parts
+memory.cycle, build = memory, holder.EmbeddedApplication
 del memory
-holder.Parts = lambda *arguments: (gc.collect(), build(*arguments))[1]
+holder.EmbeddedApplication = lambda *arguments: (gc.collect(), build(*arguments))[1]
 print(Memory(sys.argv[1] + "2").add("tea", user="ann").text, flush=True)
 """
     process = start("-c", OPEN + program)
