@@ -195,7 +195,7 @@ def test_beside_a_holder_a_hook_loads_nothing_large(sandbox):
 
 
 def test_without_a_model_the_person_is_told_once_and_nothing_is_lost(sandbox):
-    sandbox.environment["MNEMOLOG_MODEL"] = str(sandbox.root / "no-model")
+    del sandbox.environment["MNEMOLOG_MODEL"]  # The default model has not been downloaded into this home.
     events = [start("chat"), prompt("chat", RULE), answer("chat", "Yes."), prompt("chat", QUESTION)]
     (warning,) = [reply["systemMessage"] for reply in map(sandbox.hook, events) if "systemMessage" in reply]
     assert "embedding model" in warning

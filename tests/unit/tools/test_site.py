@@ -53,7 +53,15 @@ def test_what_only_code_knows_has_a_page(pages: Path) -> None:
 def test_a_link_that_leads_nowhere_is_refused(tmp_path: Path) -> None:
     """With the page and the target; a link to a file of the repository leads to its text."""
     (tmp_path / "docs").mkdir()
-    for name in ("CHANGELOG", "CONTRIBUTING", "SECURITY", "deploy/README", "examples/README", "docs/adr/README"):
+    for name in (
+        "CHANGELOG",
+        "CONTRIBUTING",
+        "SECURITY",
+        "deploy/README",
+        "examples/README",
+        "bench/README",
+        "docs/adr/README",
+    ):
         (tmp_path / f"{name}.md").parent.mkdir(exist_ok=True)
         (tmp_path / f"{name}.md").write_text("#\n")
     (tmp_path / "docs" / "guarantees.md").write_text("#\n")
