@@ -216,13 +216,16 @@ def test_on_a_full_disk_the_person_is_told_once(sandbox, holder):
         cat /dev/zero >$HOME/filler 2>/dev/null || true
         {"; ".join(send("b", f"Prompt {n}: {'word ' * 4_000}") for n in range(3))}
         rm $HOME/filler
-        {send("c", RULE)}
+        # The holder looks for room once a second. Each try is a new conversation, which is warned anew.
+        for n in $(seq 300); do
+            {send("c'$n'", RULE)} | grep -q systemMessage || break
+        done
         {send("d", QUESTION)}
         rm -rf $HOME/.local
     """
     done = sandbox.run("sh", "-c", script)
     assert done.returncode == 0, done.stderr
-    *while_full, _, afterwards = map(json.loads, done.stdout.splitlines())
+    *while_full, afterwards = map(json.loads, done.stdout.splitlines())
     (warning,) = [reply["systemMessage"] for reply in while_full if "systemMessage" in reply]
     assert re.search("free space|make room", warning), warning
     assert RULE in read_context(afterwards)
