@@ -4,7 +4,7 @@ from __future__ import annotations
 
 _EXTRAS = {
     "models": {"onnxscript", "sentence_transformers", "torch", "transformers"},
-    "workers": {"aiokafka", "faust", "mode", "qdrant_client", "redis"},
+    "workers": {"aiokafka", "faust", "hiredis", "mode", "qdrant_client", "redis"},
     "mcp": {"mcp", "mcp_types"},
     "tracing": {"opentelemetry"},
     "embedded": {
