@@ -12,6 +12,7 @@ pytestmark = pytest.mark.simulation
 @pytest.mark.parametrize(
     ("seed", "days"), [(0, 16), *(pytest.param(*year, marks=pytest.mark.slow) for year in [(1, 40), (2, 40), (3, 365)])]
 )
+@pytest.mark.timeout(1_800)
 def test_every_prompt_of_a_year_is_fit_for_a_model(tmp_path, monkeypatch, seed, days):
     with models.serving() as model:
         monkeypatch.setenv("MNEMOLOG_EXTRACT_URL", model.reset().url)
