@@ -56,5 +56,8 @@ def test_a_kafka_that_is_away_may_be_tried_for_ever(caplog: pytest.LogCaptureFix
             with pytest.raises(Away, match="does not answer"):
                 Publisher(server, tenant="acme", actor="agent/bot", bootstrap_timeout_ms=200)
             gc.collect()
-            left.append((threading.active_count(), len(list(Path("/proc/self/fd").iterdir()))))
-    assert left[0] == left[-1]
+            left.append((set(threading.enumerate()), len(list(Path("/proc/self/fd").iterdir()))))
+    # Threads and files of earlier tests may end meanwhile.
+    (first_threads, first_files), _, (last_threads, last_files) = left
+    assert last_threads <= first_threads
+    assert last_files <= first_files
