@@ -46,17 +46,22 @@ class Publisher:
         signing: str | Path | Signer | None = None,
         **kafka: Any,
     ) -> None:
-        """Connect.
+        """Connect to Kafka, `Publisher("host:9092", …)`, or to a server, `Publisher("http://…", token="…")`.
 
-        With Kafka, `tenant` and `actor` are stored in the facts. An actor is a principal such as `agent/planner`, never
-        a person's name. `signing` is a key file from `mnemolog keys create --json`, or a `Signer`. Then commands are
-        signed, and tenant and actor come from the key (docs/publishing.md). Further options are for kafka-python's
-        clients, such as `security_protocol` and `sasl_mechanism`.
+        These arguments are for Kafka:
 
-        Over HTTP, tenant and actor come from the credential: an API token or an OAuth2 client. If `tenant` is given, it
-        must match. With both credentials, commands about a user's spaces and sessions use the token, others the client.
+        - `tenant` and `actor` are stored in the facts. The actor is kept for ever, so name a program such as
+          `agent/planner`, and never a person.
+        - `topic_prefix` is the deployment's MNEMOLOG_TOPIC_PREFIX.
+        - `signing` is a key file from `mnemolog keys create`, or a `Signer`. Commands are then signed, and the key
+          decides the tenant and the actor.
+        - Further options go to kafka-python's clients, such as `security_protocol` and `sasl_mechanism`.
 
-        Raises Away, TopicMissing, NotAllowed, Invalid.
+        A server takes an API `token`, or the `client_id` and `client_secret` of an OAuth2 client. The credential
+        decides the tenant and the actor; if you pass `tenant`, it must match. If you pass both credentials, commands
+        about a user's spaces and sessions use the token, and all others use the client.
+
+        Raises Away, TopicMissing, NotAllowed or Invalid.
         """
         self._transport: Transport
         if not isinstance(server, str):
@@ -96,10 +101,10 @@ class Publisher:
     # ---- publishing --------------------------------------------------------------------------------------------------
 
     def publish(self, command: Command, *, key: str = "", trace: str = "") -> Receipt:
-        """Publish any command.
+        """Publish any command, and return its receipt at once.
 
-        `key` makes repetitions safe: with the same tenant, actor and key, a command has the same id, and publishing it
-        again within 24 hours changes nothing (guarantee 3). `trace` is a W3C traceparent.
+        `key` makes the command safe to repeat, here and in the other methods. For 24 hours, a command with the same
+        tenant, actor and key changes nothing. `trace` is a W3C traceparent.
         """
         return self._transport.send(wish_of(command, key, trace))
 
@@ -121,16 +126,18 @@ class Publisher:
         self.__exit__(None)
 
     def outcome(self, receipt: Receipt, timeout: float = 30.0) -> Outcome:
-        """Return the outcome of a command, waiting up to `timeout` seconds.
+        """Return the outcome of a command, and wait for it for up to `timeout` seconds.
 
-        Raises Late, or why it was not published.
+        Raises Late if the outcome does not come in time. If the command was not published, raises the error that says
+        why.
         """
         return self.outcomes([receipt], timeout)[0]
 
     def outcomes(self, receipts: Sequence[Receipt], timeout: float = 30.0) -> list[Outcome]:
-        """Return the outcomes of commands, in order. Raises Late with the known ones, or why one was not published.
+        """Return the outcomes of several commands in their order, and wait for up to `timeout` seconds.
 
-        With Kafka, only outcomes are received that came after the publisher was opened.
+        Raises Late if some do not come in time; the error has the known outcomes. If a command was not published,
+        raises the error that says why. On Kafka, a publisher receives only the outcomes that came after it was opened.
         """
         deadline = time.monotonic() + timeout
         self._transport.listen(receipts, deadline)
@@ -284,9 +291,10 @@ class Publisher:
         pinned: bool | None = None,
         key: str = "",
     ) -> Receipt:
-        """Add a memory about an invoker. Its id is the subject of the fact in the outcome.
+        """Add a memory. Its id is the subject of the fact in the outcome.
 
-        `created` is when it was first known, if it comes from another system. A `pinned` one is in every context.
+        `invoker` is the person, and `content` is the text: `Memory` calls them `user` and `text`. `created` is the time
+        at which the fact became known, if that was earlier than now. A `pinned` memory is part of every context.
         """
         part = {"content": content} | set_only(metadata=metadata, created=_format_time(created), pinned=pinned)
         return self._transport.send(wished(memory.AddMemory, {"agent": agent, "invoker": invoker}, [part], key=key))
@@ -321,7 +329,11 @@ class Publisher:
         created: datetime | str | None = None,
         key: str = "",
     ) -> Receipt:
-        """Add a message to a conversation, which the first one creates. `name` is who said it, `created` when."""
+        """Add a message to the conversation named `group`. The first message creates the conversation.
+
+        `invoker` is the person, and `name` is the speaker's name. `created` is the time at which the message was said,
+        if that was earlier than now.
+        """
         target = {"agent": agent, "invoker": invoker, "group": group}
         part = {"role": role, "content": content} | set_only(
             metadata=metadata, name=name, created=_format_time(created)

@@ -16,7 +16,7 @@ MnemologError
 ├── NotFound         nothing has this id or name, or the credential may not see it; also a LookupError
 ├── Conflict         the change was not made, mostly because somebody else has written since
 └── Unavailable      the server, or one that it needs, does not answer in time; repeating is safe
-    └── FolderInUse  another process has the folder open; only one can use it
+    └── FolderInUse  another process has the folder, and cannot share it
 """
 
 from __future__ import annotations

@@ -82,10 +82,14 @@ _ItemType = TypeVar("_ItemType", bound=_Item)
 
 @dataclass(frozen=True, slots=True)
 class UndoChange(_Item):
-    """`action` is "retire", "restore" or "update" for a memory, "withdraw" or "reinstate" for a message.
+    """One change that an undo makes.
 
-    If the memory gets an earlier `text`, `before` is the one that it loses. `retired` says why it is not current
-    afterwards. An `echo` is an answer that repeats what is taken back. Texts are cut at 1,000 characters.
+    - `action` is "retire", "restore" or "update" for a memory, and "withdraw" or "reinstate" for a message.
+    - `text` is the item's text after the change. If a memory gets an earlier text back, `before` is the text it loses.
+    - `retired` says why a memory is not current afterwards.
+    - `echo` is true for an answer that repeats what is taken back.
+
+    Texts are cut at 1,000 characters.
     """
 
     action: str
@@ -96,9 +100,11 @@ class UndoChange(_Item):
 
 @dataclass(frozen=True, slots=True)
 class UndoConflict(_Item):
-    """What is not taken back, or not all of it.
+    """A memory or a message that an undo leaves as it is, wholly or in part. `reason` says why.
 
-    `reason` is "changed" (by somebody else, since), "key-taken", or "echo" (of what another undo has taken back).
+    - "changed" means that somebody else has changed the memory since.
+    - "key-taken" means that another memory has its key now.
+    - "echo" means that the answer also repeats what another undo has taken back.
     """
 
     reason: str
@@ -106,7 +112,10 @@ class UndoConflict(_Item):
 
 @dataclass(frozen=True, slots=True)
 class UndoAnswer(_Item):
-    """An answer, and the ids of what it was `given` that the undo concerns. An `echo` repeats some of that."""
+    """An answer that was given something which the undo takes back.
+
+    `given` has the ids of those items. `echo` is true if the answer repeats one of them.
+    """
 
     created: datetime
     given: list[str]
@@ -115,7 +124,14 @@ class UndoAnswer(_Item):
 
 @dataclass(frozen=True)
 class Undone:
-    """An undo of writes up to the time `until`. Once it is applied, `undo(of=id)` reverses it."""
+    """What an undo changes.
+
+    - `id` names the undo. Once the undo is applied, `undo(of=id)` reverses it.
+    - `until` is the time of the newest write that the undo covers. Later writes stay.
+    - `changes` lists what is taken back, and `conflicts` lists what has to stay.
+    - `answers` lists the answers that were given any of it.
+    - `warnings` are sentences for you to read, such as that the writer's token is still valid.
+    """
 
     id: str
     until: datetime
@@ -126,7 +142,10 @@ class Undone:
 
 
 class UndoPlan(_Plan, Undone):
-    """An undo that has changed nothing yet. `apply()` does it and returns what has changed; it may be repeated."""
+    """An undo that has changed nothing yet. It has the fields of `Undone`.
+
+    `apply()` makes the changes and returns them. It is safe to repeat.
+    """
 
     __slots__ = ("apply",)
     apply: Callable[..., Undone]
@@ -167,9 +186,10 @@ def _read_undo(body: Json) -> Undone:
 
 @dataclass(frozen=True, slots=True)
 class ErasureItem(_Item):
-    """What an erasure takes. `kind` is "memory" or "message", and `reason` says why it goes; the manual lists them.
+    """A memory or a message that a plan would erase. `kind` is "memory" or "message".
 
-    Texts are cut at 1,000 characters.
+    `reason` says why the item is in the plan; the guide to corrections lists the reasons. `text` is cut at 1,000
+    characters.
     """
 
     kind: str
@@ -184,9 +204,10 @@ class _ErasurePreview:
 
 
 class ErasurePlan(_Plan, _ErasurePreview):
-    """An erasure that has changed nothing yet. `apply()` erases exactly the `items`, for good; it may be repeated.
+    """An erasure that has changed nothing yet.
 
-    If the person is `held`, by a legal hold, `apply()` raises Conflict and erases nothing.
+    `apply()` erases exactly the `items`, for good, and is safe to repeat. `held` is true if the person is under a legal
+    hold. Then `apply()` raises Conflict, and erases nothing.
     """
 
     __slots__ = ("apply",)
@@ -202,7 +223,7 @@ class AsyncErasurePlan(_Plan, _ErasurePreview):
 
 @dataclass(frozen=True, slots=True)
 class Erased:
-    """How many of a plan's memories and messages were still there, and are erased now."""
+    """The numbers of memories and messages that a plan has erased. Items that were already gone are not counted."""
 
     memories: int
     messages: int

@@ -24,7 +24,10 @@ _TIMEOUT_SECONDS = 900.0
 
 
 class Dropped(NamedTuple):
-    """A sentence of the model that was not stored: it is "unsupported", "known", "too long" or one "too many"."""
+    """A sentence that the language model wrote, and that was not stored.
+
+    `reason` is "unsupported", "known", "too long" or "too many".
+    """
 
     text: str
     reason: str
@@ -32,10 +35,13 @@ class Dropped(NamedTuple):
 
 @dataclass(slots=True)
 class Learned:
-    """What was learned from a conversation, and how many `tokens` that has cost.
+    """What was learned from a conversation.
 
-    `messages` is how many were read. `failed` has the ids of those that `learn(failed=True)` tries again. `cut` lists
-    messages of which only the beginning was read, which only servers before 0.2.0 do.
+    - `added` has the new memories, and `replaced` has the memories that they have retired.
+    - `dropped` has the model's sentences that were not stored.
+    - `failed` has the ids of the messages that `learn(failed=True)` would try again.
+    - `messages` counts the messages that were read, and `tokens` is what that has cost.
+    - `cut` has the messages of which only the beginning was read. Only servers before 0.2.0 cut messages.
     """
 
     added: list[Entry] = field(default_factory=list)
@@ -49,9 +55,10 @@ class Learned:
 
 @dataclass(frozen=True, slots=True)
 class LearningEstimate:
-    """How many `messages` are unread, and about how many `tokens` they will cost.
+    """What `learn` would read and cost.
 
-    `tokens_left` is what the tenant may still spend today; None if there is no limit.
+    `messages` counts the unread messages, and `tokens` estimates their cost. `tokens_left` is what the tenant may still
+    spend today, or None if there is no limit.
     """
 
     messages: int
@@ -61,7 +68,11 @@ class LearningEstimate:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """A memory with the `model` that learned it, the cited messages that still exist, and what it has `replaced`."""
+    """Where a memory came from.
+
+    `model` names the language model that learned the memory. `sources` has the cited messages that still exist.
+    `replaced` has the memories that this one has replaced, and `successor` is the memory that has replaced this one.
+    """
 
     memory: Entry
     model: str | None

@@ -14,10 +14,14 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A memory in its present state. `version` starts with 1 and rises with each write.
+    """A memory in its present state.
 
-    `retired` is "replaced", "repeated", "removed", "undone" or "expired", if it is. A learned memory has the name
-    of its `conversation`, and in `sources` the ids of the messages that it cites. A `pinned` one is in every context.
+    - `version` starts at 1, and rises with each write.
+    - `retired` is None for a current memory. Otherwise it says why the memory was retired: "replaced", "repeated",
+      "removed", "undone" or "expired".
+    - `replaced_by` is the id of the memory that has taken its place.
+    - `conversation` and `sources` say where a learned memory came from. `sources` has the ids of the cited messages.
+    - `pinned` says whether the memory is part of every context.
     """
 
     id: str
@@ -40,9 +44,9 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Hit(Entry):
-    """A search result.
+    """A memory that a search has found. It has the fields of an `Entry`, and two more.
 
-    `score` is for ranking the results of one search. `similarity` says how close the meanings are, from 0 to 1; None if
+    `score` orders the results of one search. `similarity` says how close the meanings are, from 0 to 1. It is None if
     only words were compared.
     """
 
@@ -60,9 +64,12 @@ class Given:
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """A message of a conversation. `number` is its place in the conversation, starting with 0.
+    """A message of a conversation.
 
-    One that an undo has `withdrawn` is no longer searched, given or learned.
+    - `number` is the message's place in the conversation, starting with 0.
+    - `name` is the speaker's name.
+    - `withdrawn` is true if an undo has taken the message back. It is then no longer searched, recalled or learned.
+    - `given` has the ids and versions of what an answer was given. It is None if that was not recorded.
     """
 
     id: str
@@ -94,7 +101,10 @@ class ConversationSummary:
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """A memory at an earlier time: its text, since when, and who wrote it. `changes` lists the changed fields."""
+    """One version of a memory.
+
+    `time` says when the version was written, and `actor` says by whom. `changes` lists the fields that it has changed.
+    """
 
     version: int
     text: str
@@ -127,13 +137,17 @@ class SpokenIn:
 
 @dataclass(frozen=True, slots=True)
 class Forgotten:
-    """What an erasure has hidden: the number of agents, memory spaces, own sessions, and events in others' sessions.
+    """The result of erasing a person.
 
-    `id` identifies the erasure, for a receipt. `credentials` is the number of revoked ones. If it is not `done`,
-    the legal holds of the people in `held` keep what `left` counts, which stays readable until they are released.
-    `similar` are other users whose names contain this one, such as `memories.ann`; they were not erased.
-    Nor was what a speaker of this name said in other users' conversations: `spoke_in` names them, `left` counts them.
-    `receipt` is the signed proof, if it was asked for and the erasure is complete.
+    - `id` identifies the erasure. `receipt(id)` takes it.
+    - `agents` counts the agents that had memories or messages of the person.
+    - `spaces` and `sessions` count the person's own, and `events` counts what the person wrote in others' sessions.
+    - `credentials` counts the credentials that were revoked.
+    - `done` is false if the erasure is not complete. `left` counts what stays.
+    - `held` names the people whose legal holds keep shared data. That data stays readable until their release.
+    - `similar` names other users whose names contain this one, such as `memories.ann`. They were not erased.
+    - `spoke_in` lists other users' conversations in which a speaker has this name. Those messages were not erased.
+    - `receipt` is the signed proof, if you have asked for it and the erasure is complete.
     """
 
     id: str | None
@@ -151,7 +165,7 @@ class Forgotten:
 
 
 class Page(list[T], Generic[T]):
-    """A list with one page. `next` is the value of `after` for the next page, or None."""
+    """One page of a list. To get the next page, pass `next` as `after`. On the last page, `next` is None."""
 
     def __init__(self, items: Iterable[T] = (), following: str | None = None) -> None:
         """`following` becomes `next`."""

@@ -27,7 +27,10 @@ class MessageHit(Message):
 
 
 class MessageHits(list[MessageHit]):
-    """Results, best first. `missing` counts the messages that could be searched only by their words."""
+    """A list of the messages that a search has found, best first.
+
+    `missing` counts the messages that could be searched only by their words.
+    """
 
     def __init__(self, items: Iterable[MessageHit] = (), missing: int = 0) -> None:
         super().__init__(items)
@@ -36,9 +39,10 @@ class MessageHits(list[MessageHit]):
 
 @dataclass(frozen=True, slots=True)
 class ContextItem(Given):
-    """A part of a context; `kind` is "memory" or "message". `text` is only a passage if the whole is long.
+    """A memory or a message in a context. `kind` is "memory" or "message".
 
-    An `outdated` message is `corrected_by` the memories with these ids, which are items, too.
+    Of a long item, `text` has only a passage. A message is `outdated` if what it says has changed since. `corrected_by`
+    then has the ids of the memories that correct it, which are items of the context, too.
     """
 
     kind: str
@@ -55,9 +59,13 @@ class ContextItem(Given):
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """`text` for a prompt, empty if nothing is relevant.
+    """The memories and messages that were recalled for a query.
 
-    `missing` counts what could be searched only by its words, and `pinned_omitted` the pinned memories without room.
+    - `text` is for the prompt. It is empty if nothing is relevant.
+    - `items` are the memories and messages in the text.
+    - `tokens` is the size of the text, estimated from above.
+    - `missing` counts the texts that could be searched only by their words.
+    - `pinned_omitted` counts the pinned memories that had no room in the budget.
     """
 
     text: str
@@ -73,10 +81,12 @@ class Context:
 
 @dataclass(frozen=True, slots=True)
 class GivenItem(Given):
-    """A memory or a message that an answer was given; `kind` says which.
+    """A memory or a message that an answer was given. `kind` is "memory" or "message".
 
-    `text` is what it said then, and `current_text` what a memory says now. `status` is "unchanged", "changed",
-    "retired", "withdrawn" or "erased". An erased item has only its id and version. Beyond 8 MiB, texts are `truncated`.
+    - `text` is what the item said at the time, and `current_text` is what a memory says now.
+    - `status` is "unchanged", "changed", "retired", "withdrawn" or "erased". An erased item has only its id and
+      version.
+    - `truncated` is true if the texts were cut, because all items together have more than 8 MiB.
     """
 
     status: str
@@ -90,9 +100,10 @@ class GivenItem(Given):
 
 
 class GivenItems(list[GivenItem]):
-    """What an answer was given.
+    """A list of the memories and messages that an answer was given.
 
-    If that was not `recorded`, the items are a guess: the memories that `query`, the question, would have found then.
+    If `recorded` is false, the answer has no such record, and the items are a guess. They are the memories that the
+    question, `query`, would have found at that time.
     """
 
     def __init__(self, items: Iterable[GivenItem] = (), *, recorded: bool = True, query: str | None = None) -> None:

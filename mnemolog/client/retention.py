@@ -31,7 +31,10 @@ class RetentionPolicy:
 
 @dataclass(frozen=True, slots=True)
 class RetentionPreview:
-    """What a sweep would delete now. `held` counts the memories and messages that are as old, but under a hold."""
+    """The numbers of memories, messages and usage records that a sweep would erase now.
+
+    `held` counts the memories and messages that are old enough, but stay because of a legal hold.
+    """
 
     memories: int
     messages: int

@@ -52,14 +52,26 @@ class Memory:
     ) -> None:
         """Open a folder, `Memory("./memory")`, or use a server, `Memory("http://…", token="…")`.
 
-        If tokens expire, give a function: it is called for each request, and returns the token that is valid now. The
-        defaults are in MNEMOLOG_URL and MNEMOLOG_TOKEN. While the server is unavailable, requests are repeated for
-        up to `patience` seconds. `verify` is a CA bundle or an SSLContext.
+        - `where` is the folder's path or the server's URL. The default is in MNEMOLOG_URL. The path ":memory:" opens a
+          temporary folder, which is deleted when it is closed.
+        - `patience` is the number of seconds for which a call is repeated while the server or the folder is
+          unavailable.
 
-        In a folder, `tenant` is needed only if there are several, `model` replaces MNEMOLOG_MODEL, and `exclusive`
-        keeps other processes out. `extract_url`, `extract_model` and `extract_key` name the language model that learns
-        for this program. `settings` replaces other variables: `{"grace_days": 365}`. The folder ":memory:" is a
-        temporary one, which is deleted when it is closed. Raises FolderInUse, Invalid, Unavailable.
+        These arguments are for a server:
+
+        - `token` is an API token. The default is in MNEMOLOG_TOKEN. If your tokens expire, pass a function that returns
+          the valid one; the function is called for each request.
+        - `verify` is the path of a CA bundle, or an SSLContext.
+
+        These arguments are for a folder:
+
+        - `tenant` chooses the tenant, if the folder has several.
+        - `model` names the embedding model, in place of MNEMOLOG_MODEL.
+        - `exclusive=True` keeps other programs and servers out of the folder.
+        - `extract_url`, `extract_model` and `extract_key` name the language model that learns for this program.
+        - `settings` overrides other MNEMOLOG_* variables, as in `{"grace_days": 365}`.
+
+        Raises FolderInUse, Invalid or Unavailable.
         """
         named = merge_settings(
             settings, model=model, extract_url=extract_url, extract_model=extract_model, extract_key=extract_key
@@ -86,15 +98,22 @@ class Memory:
         pinned: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Entry:
-        """Add a memory about a user and return it. Searches find it from now on.
+        """Store a memory about a person, and return it. The next search finds it.
 
-        With a person's token, `user` may be left out, here and in all other calls.
+        - `user` names the person. With a person's own token you may leave `user` out, here and in other calls.
+        - `agent` names the agent that remembers the text.
+        - `key` is your own name for the memory. An existing memory with that key is replaced.
+        - `metadata` is a JSON object, by which `where=` can select the memory later.
+        - `expected` is the version of the memory with that key that you have read, or 0 if there was none. If the
+          memory has changed since, Conflict is raised and nothing is written.
+        - `created` is the time at which the fact became known, if that was earlier than now.
+        - `expires` is the time at which the memory retires by itself.
+        - `conversation` names the conversation that led to this write. An undo of that conversation takes the write
+          back.
+        - `pinned=True` puts the memory into every context.
+        - `idempotency_key` makes the call safe to repeat. For a day, a call with the same value adds nothing.
 
-        With a `key` of your own, it replaces an earlier memory with that key. With `expected`, the version that you
-        have read (0 for none), it does so only if it has not changed since. `created` is an ISO-8601 time, if the fact
-        is older than the memory. For a day, a call with the same `idempotency_key` adds nothing. At `expires` the
-        memory retires by itself. An undo of the `conversation` with this name covers the write. A `pinned` memory
-        is part of every context. Raises Conflict, Invalid.
+        Raises Conflict or Invalid.
         """
         return self.send(
             requests.add(
@@ -115,10 +134,13 @@ class Memory:
     def add_many(
         self, memories: Sequence[Mapping[str, Any]], *, user: Name | None = None, agent: Name = "assistant"
     ) -> builtins.list[Entry]:
-        """Keep many texts, several times faster than one by one: mappings of `text` and what else `add` takes.
+        """Store many memories, several times faster than one by one, and return them.
 
-        `user` and `agent` are for those that name none. Each is kept by itself: if one is refused, others are there, so
-        give them keys if you mean to repeat the call. Raises Conflict, Invalid.
+        Each mapping has a `text`, and may have other arguments of `add`. `user` and `agent` apply to the mappings that
+        name none.
+
+        The call is not atomic: if one memory is refused, others may be stored. Give each memory a `key` if you mean to
+        repeat the call. Raises Conflict or Invalid.
         """
         added: builtins.list[Entry] = []
         for request in builtins.list(requests.add_many(memories, user, agent)):
@@ -140,12 +162,16 @@ class Memory:
         mode: Mode = "both",
         as_of: str | date | None = None,
     ) -> Hits:
-        """Search an agent's memories about a user. Return at most `limit` results, best first.
+        """Search an agent's memories about a person, and return the best ones first.
 
-        1. `where` is a condition on the metadata, such as `{"topic": "ui", "score": {"$gte": 3}}`. The manual lists
-           the operators.
-        2. `mode` is "meaning", "words" or "both". `threshold` is the least similarity of meaning, from 0 to 1.
-        3. `as_of`, a time or a day, searches the memories of that time that are not erased.
+        - `limit` is the greatest number of results.
+        - `threshold` is the least similarity of meaning, from 0 to 1. Without a threshold, weak matches are returned
+          too.
+        - `where` is a condition on the metadata, such as `{"topic": "ui", "score": {"$gte": 3}}`. The client's guide
+          lists the operators.
+        - `mode` says what is compared: "meaning", "words" or "both".
+        - `as_of` is a time or a day. The search then covers the memories of that time, except those that were erased
+          since.
         """
         asked = {"user": user, "agent": agent, "limit": limit, "threshold": threshold, "mode": mode}
         return self.send(requests.search(query, where, as_of=as_of, **asked))
@@ -166,7 +192,16 @@ class Memory:
         limit: int = 50,
         after: str | None = None,
     ) -> Page[Entry]:
-        """Return a page of current or `retired` memories, oldest first. Pass its `next` as `after` for the next."""
+        """Return one page of memories, oldest first.
+
+        - `user`, `agent` and `key` select the memories with that value. Without `user`, the page has the memories of
+          all people whom the caller may see.
+        - `where` is a condition on the metadata, such as `{"topic": "ui", "score": {"$gte": 3}}`.
+        - `retired=True` lists the retired memories instead of the current ones.
+        - `pinned` selects only the pinned memories, or only the others.
+        - `limit` is the size of the page.
+        - `after` takes the `next` of a page, to get the following page.
+        """
         request = partial(requests.page, where, user=user, agent=agent, key=key, retired=retired or None, pinned=pinned)
         page = self.send(request(limit=limit, after=after))
         while page.next is not None and len(page) < limit:  # an answer is also limited by its bytes
@@ -184,7 +219,10 @@ class Memory:
         retired: bool = False,
         pinned: bool | None = None,
     ) -> Iterator[Entry]:
-        """Yield all memories that `list` has in pages, oldest first. You may change or delete them meanwhile."""
+        """Yield all matching memories, oldest first. The arguments are those of `list`.
+
+        You may change or delete memories while you iterate.
+        """
         request = partial(requests.page, where, user=user, agent=agent, key=key, retired=retired or None, pinned=pinned)
         after = None
         while True:
@@ -215,11 +253,23 @@ class Memory:
         pinned: bool | None = None,
         expected: int | None = None,
     ) -> Entry:
-        """Replace a memory's text, its metadata or its pin, and return it. Raises Conflict, NotFound."""
+        """Change a memory, and return it. Its history keeps the earlier version.
+
+        `text`, `metadata` and `pinned` each replace the present value, and what you leave out stays as it is.
+        `expected` is the version that you have read. If the memory has changed since, nothing is written.
+
+        Raises Conflict or NotFound.
+        """
         return self.send(requests.update(id, text, metadata, expected, pinned=pinned))
 
     def retire(self, id: Name, *, expected: int | None = None) -> Entry:  # noqa: A002
-        """Take a memory out of lists and searches; it is erased after the grace. Raises Conflict, NotFound."""
+        """Take a memory out of lists, searches and contexts, and return it.
+
+        `restore` brings the memory back until the grace period ends. After that, the memory is erased. `expected` is
+        the version that you have read, as in `update`.
+
+        Raises Conflict or NotFound.
+        """
         return self.send(requests.retire(id, expected))
 
     def restore(self, id: Name) -> Entry:  # noqa: A002
@@ -227,7 +277,7 @@ class Memory:
         return self.send(requests.restore(id))
 
     def delete(self, id: Name) -> None:  # noqa: A002
-        """Erase a memory with its history, and those that it has replaced. Raises NotFound."""
+        """Erase a memory for good, with its history and the memories that it has replaced. Raises NotFound."""
         self.send(requests.delete(id))
 
     def history(self, id: Name) -> builtins.list[Version]:  # noqa: A002
@@ -235,7 +285,10 @@ class Memory:
         return self.send(requests.history(id))
 
     def origin(self, id: Name) -> Origin:  # noqa: A002
-        """Return a memory, also a retired one, with the messages it cites and what it replaced. Raises NotFound."""
+        """Return where a memory came from: its model, the messages that it cites, and what it has replaced.
+
+        The memory may be a retired one. Raises NotFound.
+        """
         return self.send(learning.get_origin(id))
 
     def undo(  # noqa: PLR0913 -- what can be asked for, by name
@@ -250,10 +303,16 @@ class Memory:
         of: str | None = None,
         keep_answers: bool = False,
     ) -> UndoPlan:
-        """Plan to take back what a writer (an `actor` of `history`) or a conversation did, or the undo with id `of`.
+        """Plan to take back what a conversation or a writer has done. Nothing changes until the plan's `apply()`.
 
-        Nothing changes before the plan's `apply()`. Without `user` it covers everybody. Answers that repeat any of it
-        are withdrawn, too, unless you `keep_answers`. Raises Invalid, NotAllowed.
+        - `conversation` names a conversation. The plan covers its messages, and what was learned or written in it.
+        - `writer` is an `actor` from `history`, such as "token/ID". The plan covers what that actor wrote.
+        - `since` and `until` limit the plan to the writes of that period.
+        - `user` and `agent` limit the plan to one person or one agent. Without `user`, the plan covers everybody.
+        - `of` is the id of an earlier undo. The plan then reverses that undo.
+        - `keep_answers=True` spares the answers that repeat what is taken back. By default, they are withdrawn.
+
+        Raises Invalid or NotAllowed.
         """
         among = {"writer": writer, "conversation": conversation, "since": since, "until": until, "of": of}
         preview = corrections.preview_undo(user=user, agent=agent, keep_answers=keep_answers or None, **among)
@@ -269,10 +328,15 @@ class Memory:
         containing: str | None = None,
         where: Mapping[str, Any] | None = None,
     ) -> ErasurePlan:
-        """Plan to forget one thing about a person. Nothing is erased before the plan's `apply()`.
+        """Plan to erase one thing about a person, with its copies. Nothing is erased until the plan's `apply()`.
 
-        `about` is the id of a memory or message, which goes with its sources and the answers that repeat it. Otherwise
-        all goes that is `containing` a text, or whose metadata meets `where`. Raises Invalid, NotFound, TooLarge.
+        - `about` is the id of a memory or a message. The plan has that item, its sources, and the answers that repeat
+          it.
+        - `containing` is a text, such as a password. The plan has all memories and messages that contain the text.
+        - `where` is a condition. The plan has all memories and messages whose metadata meets the condition.
+        - `agent` limits the plan to one agent. By default, the plan covers all agents.
+
+        Raises Invalid, NotFound or TooLarge.
         """
         among = {"about": about, "containing": containing, "where": where}
         plan = self.send(corrections.preview_erasure(user=user, agent=agent, **among))
@@ -281,7 +345,7 @@ class Memory:
     # ---- people ------------------------------------------------------------------------------------------------------
 
     def people(self, *, prefix: str | None = None) -> builtins.list[Person]:
-        """Return the users about whom there is data, by name; with `prefix`, those whose names begin so."""
+        """Return the people about whom there is data, sorted by name. `prefix` selects names by their beginning."""
         return self._read_all_pages(lambda after: requests.people(after, prefix))
 
     def export(self, *, user: Name) -> dict[str, Any]:
@@ -292,14 +356,16 @@ class Memory:
         return self.send(personal_data.export(user))
 
     def forget(self, *, user: Name, idempotency_key: str | None = None, receipt: bool = False) -> Forgotten:
-        """Erase all data about a user, of all agents: memories, conversations, sessions, credentials.
+        """Erase all data about a person, with every agent: memories, conversations, sessions and credentials.
 
-        When this returns, the data is hidden, except for what others' legal holds keep: see `Forgotten.done`. In a
-        folder it is gone from all files by the end of `close`. Raises NotFound if there is none. A call with the same
-        `idempotency_key` returns the first erasure, and spares what is newer.
+        When the call returns, no read shows the data. Only another person's legal hold can keep a part, and then `done`
+        is false in the result. In a folder, the bytes are gone from all files once the folder is closed.
 
-        With `receipt`, the call waits for the erasure's end, up to `patience`, and the result has a signed `receipt`.
-        A token needs the right `auditor` for that; without it, the call raises NotAllowed and erases nothing.
+        - `idempotency_key` makes the call safe to repeat. A repeat returns the first erasure, and spares newer data.
+        - `receipt=True` waits for the end of the erasure, for up to `patience` seconds, and adds a signed `receipt` to
+          the result. A token needs the right `auditor` for that.
+
+        Raises NotFound if nothing is stored about the person, and Conflict if the person is under a legal hold.
         """
         if receipt:
             self.send(personal_data.check_right_to_receipts())
@@ -314,10 +380,12 @@ class Memory:
         return replace(forgotten, receipt=self.receipt(forgotten.id))
 
     def receipt(self, id: Name) -> dict[str, Any]:  # noqa: A002
-        """Return the signed proof of an erasure, by `Forgotten.id` or the id of a deleted memory or message.
+        """Return the signed proof of an erasure, as a dict for `json.dump`.
 
-        `left` in the receipt counts what each place still has, and `mnemolog-verify receipt` checks it as a JSON file.
-        A token needs the right `auditor`. Raises NotAllowed, NotFound.
+        `id` is the `id` in the result of `forget`, or the id of an erased memory or message. In the receipt, `left`
+        counts what each place still has. `mnemolog-verify receipt` checks the saved file.
+
+        A token needs the right `auditor`. Raises NotAllowed or NotFound.
         """
         return self.send(personal_data.get_receipt(id))
 
@@ -330,10 +398,13 @@ class Memory:
     def set_retention(
         self, *, memory_days: Days = ..., message_days: Days = ..., usage_log_days: Days = ...
     ) -> RetentionPolicy:
-        """Change the retention policy and return it. None keeps for ever; what is left out stays as it is.
+        """Change for how many days the tenant's data is kept, and return the new policy.
 
-        The next nightly sweep deletes what is older, except under a legal hold. A token needs the right `admin`.
-        Raises Invalid, NotAllowed.
+        The three arguments are the limits for memories, messages and usage records. None keeps the data for ever, and a
+        limit that you leave out stays as it is. The next nightly sweep erases older data, unless its person is under a
+        legal hold.
+
+        A token needs the right `admin`. Raises Invalid or NotAllowed.
         """
         return self.send(set_policy(memory_days=memory_days, message_days=message_days, usage_log_days=usage_log_days))
 
@@ -350,7 +421,11 @@ class Memory:
     def conversation(
         self, name: Name, *, user: Name | None = None, agent: Name = "assistant", title: str | None = None
     ) -> Conversation:
-        """Return the conversation with this name, which you choose. It need not exist yet."""
+        """Return the conversation of this name between a person and an agent.
+
+        You choose the name, and the first message creates the conversation. `title` is stored with the messages that
+        you add, and is shown in lists.
+        """
         return Conversation(self, name, user, agent, title)
 
     def conversations(
@@ -372,9 +447,15 @@ class Memory:
         prefer_user: bool = True,
         now: datetime | str | None = None,
     ) -> MessageHits:
-        """Search what a person and an agent have said, best first. `since` and `until` are times or days, included.
+        """Search what a person and an agent have said, and return the best messages first.
 
-        The first search of a long history uses words only, while the messages are embedded; `missing` counts them.
+        - `conversation` limits the search to the conversation of this name.
+        - `since` and `until` are times or days. Both ends are included.
+        - `limit` is the greatest number of results.
+        - `prefer_user=False` counts the assistant's messages as much as the person's.
+        - `now` is the person's time, with its zone. Words such as "yesterday" are counted from that time.
+
+        Messages that are not embedded yet are found only by their words. `missing` in the result counts them.
         """
         among = {"user": user, "agent": agent, "conversation": conversation, "since": since, "until": until}
         return self.send(recall.search_messages(query, limit=limit, prefer_user=prefer_user, now=now, **among))
@@ -386,9 +467,10 @@ class Memory:
         agent: Name = "assistant",
         on_progress: OnIndexed | None = None,
     ) -> int:
-        """Wait until all memories and messages of a person can be searched by meaning; return how many they are.
+        """Wait until all memories and messages of a person can be searched by meaning, and return their number.
 
-        Raises Unavailable if there is no progress for the `patience` of this client.
+        `on_progress(done, total)` is called while the texts are embedded. Raises Unavailable if there is no progress
+        for `patience` seconds.
         """
         wait = IndexWait(user, agent, self._patience, on_progress)
         while True:
@@ -413,10 +495,18 @@ class Memory:
         also: Iterable[Name] | None = None,
         now: datetime | str | None = None,
     ) -> Context:
-        """Return the memories and earlier messages that fit a query, as text of at most `budget` tokens.
+        """Return the memories and earlier messages that fit a query, as text for a prompt.
 
-        Small talk gets only pinned memories. `threshold` is the least similarity, in place of the model's own limits;
-        0 lifts them. `also` names further agents of the person. "Yesterday" is counted from `now`, in its zone.
+        Pinned memories always come first. Small talk gets nothing else.
+
+        - `budget` is the most tokens that the text may have.
+        - `prefer_user=False` counts the assistant's messages as much as the person's.
+        - `threshold` is the least similarity, in place of the model's own limits. 0 lifts the limits.
+        - `where` is a condition on the metadata, such as `{"topic": "ui", "score": {"$gte": 3}}`.
+        - `since` and `until` are times or days. Only what was said in that period is recalled.
+        - `include` is `["memories"]` or `["messages"]`, to recall only one kind.
+        - `also` names further agents of the same person, whose data is recalled too.
+        - `now` is the person's time, with its zone. Words such as "yesterday" are counted from that time.
         """
         filters = {"threshold": threshold, "where": where, "since": since, "until": until, "include": include}
         options = {"budget": budget, "prefer_user": prefer_user, "also": also, "now": now}
@@ -431,7 +521,7 @@ class Memory:
         return self.send(recall.get_given(message_id))
 
     def answers(self, id: Name) -> builtins.list[Message]:  # noqa: A002
-        """Return the messages that were added with this memory, or message, in `given`. Raises NotFound."""
+        """Return the answers that were given the memory or message with this id. Raises NotFound."""
         return self._read_all_pages(partial(recall.list_answers, id))
 
     # ---- the end -----------------------------------------------------------------------------------------------------
@@ -460,7 +550,10 @@ class Memory:
         return found
 
     def send(self, request: ClientRequest[T]) -> T:
-        """Run a call from `mnemolog.client.requests`, repeating it while the server is unavailable."""
+        """Send a request from `mnemolog.client.requests`, and repeat it while the server is unavailable.
+
+        The other methods are built on this one. A program rarely needs it.
+        """
         deadline = time.monotonic() + self._patience
         for tries in count():
             answer = None
@@ -511,11 +604,18 @@ class Conversation:
         also: Iterable[Name] | None = None,
         now: datetime | str | None = None,
     ) -> turns.Turn:
-        """Store the person's question, and return the turn: send its `messages` to a model, then `finish` it.
+        """Store the person's question, and return the turn. Send its `messages` to a model, then call its `finish`.
 
-        The messages are the context, up to `recent` earlier messages of this conversation, and the question. `name` is
-        the speaker. For a day, a turn with the same `idempotency_key` stores neither question nor answer again. The
-        other options are those of `context`.
+        The turn's messages are the context, the recent messages of this conversation, and the question.
+
+        - `question` is a text, or a list of content parts.
+        - `budget` is the most tokens that the context may have.
+        - `recent` is the number of earlier messages of this conversation that the model gets.
+        - `name` is the speaker's name. `name` and `metadata` are stored with the question.
+        - `idempotency_key` makes the turn safe to repeat. For a day, a turn with the same value stores neither the
+          question nor the answer again.
+
+        The other arguments are those of `Memory.context`.
         """
         filters = {"threshold": threshold, "where": where, "since": since, "until": until, "include": include}
         options = {"budget": budget, "recent": recent, "prefer_user": prefer_user, "also": also, "now": now}
@@ -531,7 +631,10 @@ class Conversation:
         name: str | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Message:
-        """Do what `turn.finish` does, also for a turn that was pickled. Raises NotFound."""
+        """Store the answer of a turn, as `turn.finish` does. Use this method for a turn that was pickled.
+
+        Raises NotFound if the question was erased.
+        """
         about = {"name": self.name, "speaker": name, "metadata": metadata, **self._whose}
         return self._send(turns.finish(turn, answer, **about))
 
@@ -547,11 +650,16 @@ class Conversation:
         created: str | date | None = None,
         idempotency_key: str | None = None,
     ) -> Message:
-        """Add a message by "user", "assistant", "system" or "tool", and return it.
+        """Add a message to the conversation, and return it.
 
-        `name` is its speaker, `title` the conversation's from now on. `given` records the context or the search
-        results that an answer was written with. `text` may be a list of content parts, and a reply may be empty. For a
-        day, a call with the same `idempotency_key` adds nothing.
+        - `role` is "user", "assistant", "system" or "tool".
+        - `text` is a text, or a list of content parts. The assistant's reply may be empty.
+        - `name` is the speaker's name.
+        - `title` becomes the conversation's title.
+        - `given` is the context, or the search results, that an answer was written with. The answer keeps their ids.
+        - `metadata` is a JSON object, by which `where=` can select the message later.
+        - `created` is the time at which the message was said, if that was earlier than now.
+        - `idempotency_key` makes the call safe to repeat. For a day, a call with the same value adds nothing.
         """
         about = {"name": name, "title": title, "given": given, "metadata": metadata, "created": created}
         messages = [{"role": role, "text": text, **about}]
@@ -572,9 +680,11 @@ class Conversation:
         also: Iterable[Name] | None = None,
         now: datetime | str | None = None,
     ) -> Context:
-        """Like `Memory.context`, without this conversation's `skip_last` messages, which a prompt has anyway.
+        """Return the context for a turn of this conversation.
 
-        An acknowledgement or a short follow-up is searched with the last real request.
+        The last `skip_last` messages of the conversation are left out, because a prompt has them anyway. If the query
+        is an acknowledgement or a short follow-up, the search uses the last real request. The other arguments are those
+        of `Memory.context`.
         """
         filters = {"threshold": threshold, "where": where, "since": since, "until": until, "include": include}
         options = {"budget": budget, "skip_last": skip_last, "prefer_user": prefer_user, "also": also, "now": now}
@@ -583,9 +693,10 @@ class Conversation:
     def add_many(
         self, messages: Sequence[Mapping[str, Any] | turns.ModelMessage], *, idempotency_key: str | None = None
     ) -> list[Message]:
-        """Add messages in this order. Each has `role` and `text` or `content`, and what else `add` takes.
+        """Add several messages in this order, and return them.
 
-        Up to 200 messages and 4 MB are added together: if one is refused, all are.
+        Each message has a `role`, and a `text` or `content`. It may have other arguments of `add`. Up to 200 messages
+        and 4 MB are stored together: if one of them is refused, all are.
         """
         added: list[Message] = []
         for part, batch in enumerate(requests.split_messages(recall.prepare_messages(messages, self._title))):
@@ -594,9 +705,10 @@ class Conversation:
         return added
 
     def messages(self, last: int | None = None, *, withdrawn: bool = True) -> list[Message]:
-        """Return all messages, or the `last` ones, up to 1,000. Empty if the conversation does not exist.
+        """Return the conversation's messages, oldest first. The list is empty if the conversation does not exist.
 
-        For a prompt, pass `withdrawn=False`: it leaves out what an undo has taken back.
+        - `last` selects only so many of the newest messages, up to 1,000.
+        - `withdrawn=False` leaves out the messages that an undo has taken back. Pass it when you build a prompt.
         """
         among: dict[str, Any] = {} if withdrawn else {"withdrawn": False}
         if last is not None:
@@ -607,10 +719,12 @@ class Conversation:
         return self._read_all_pages(partial(requests.messages_after, self.name, self._whose, **among))
 
     def learn(self, *, failed: bool = False, instructions: str | None = None) -> Learned:
-        """Have the language model turn the unread messages into memories; with `failed`, also those it has failed on.
+        """Have the language model turn the unread messages into memories, and return what was learned.
 
-        `instructions` tell the model what else to note, or to leave out. Raises Invalid if no model is set. After
-        Unavailable, call it again: it goes on where it was.
+        - `failed=True` also reads the messages on which the model has failed before.
+        - `instructions` tell the model what else to note, or what to leave out.
+
+        Raises Invalid if no language model is named. After Unavailable, repeat the call: it goes on where it stopped.
         """
         total = Learned()
         after = None
@@ -628,5 +742,5 @@ class Conversation:
         self._send(requests.end(self.name, self._whose))
 
     def delete_message(self, id: Name) -> None:  # noqa: A002
-        """Erase one message by its id, and what was learned with it. Raises NotFound."""
+        """Erase a message by its id, together with the memories that were learned from it. Raises NotFound."""
         self._send(requests.delete_message(id))

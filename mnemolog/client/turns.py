@@ -31,7 +31,10 @@ Answer = Content | Mapping[str, Any] | ModelMessage | None
 
 @dataclass(frozen=True)
 class BegunTurn:
-    """A stored `question` and its `context`. `messages` are for the model: context, recent messages, question."""
+    """A turn whose question is stored.
+
+    `messages` is the prompt for the model. It has the text of `context`, the recent messages, and the `question`.
+    """
 
     question: Message
     context: Context
@@ -72,7 +75,11 @@ class Turn(_BoundTurn):
     __slots__ = ()
 
     def finish(self, answer: Answer, *, name: str | None = None, metadata: Mapping[str, Any] | None = None) -> Message:
-        """Store the answer with what it was given, and return it. Raises NotFound if the question was erased."""
+        """Store the answer together with the ids of what it was given, and return the stored message.
+
+        `answer` is a text, a list of content parts, or the model's whole message. `name` is the speaker's name. `name`
+        and `metadata` are stored with the answer. Raises NotFound if the question was erased.
+        """
         message: Message = self._finish(self, answer, name=name, metadata=metadata)
         return message
 
@@ -85,7 +92,11 @@ class AsyncTurn(_BoundTurn):
     async def finish(
         self, answer: Answer, *, name: str | None = None, metadata: Mapping[str, Any] | None = None
     ) -> Message:
-        """Store the answer with what it was given, and return it. Raises NotFound if the question was erased."""
+        """Store the answer together with the ids of what it was given, and return the stored message.
+
+        `answer` is a text, a list of content parts, or the model's whole message. `name` is the speaker's name. `name`
+        and `metadata` are stored with the answer. Raises NotFound if the question was erased.
+        """
         message: Message = await self._finish(self, answer, name=name, metadata=metadata)
         return message
 
