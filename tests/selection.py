@@ -4,7 +4,7 @@
 2. Side by side, the tests of a file stay in one process, and those on one deployment do, so that it starts once. There
    are two on Kafka, because half of the slow tests need one, and they wait more than they compute.
 3. With `--minutes`, slow tests that have not begun by then are skipped, and the last lines say how many of which file.
-   `--rotate` varies which come first. Quick and essential tests are never cut.
+   `--rotate` varies which come first. Quick tests and those in `UNCUT` are never cut.
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ ESSENTIAL = (
     r"tests/system/test_killing\.py::test_guarantee_9_.*\[sequencer\]",
 )
 """What CI cannot pass without: both SDKs on Kafka, and kill -9 under load on both runtimes."""
+UNCUT = (*ESSENTIAL, r"tests/system/test_coding_agents\.py")
+"""What comes first and has no time limit. Claude Code and Codex are not essential, as their download can fail."""
 SECOND = r"tests/sdk/test_(?!sap_guide)[m-z]"
 """The tests on Kafka's second deployment; none that `make test` runs."""
 _SHORTEST = r"tests/unit/(domain|gateway|workers)/"
@@ -79,7 +81,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             message = f"no test matches {pattern}, which is essential"
             raise pytest.UsageError(message)
     if seed := config.getoption("--rotate"):
-        first = {item.path for item in items if _is_essential(item) and item.get_closest_marker("slow")}
+        first = {item.path for item in items if _is_uncut(item) and item.get_closest_marker("slow")}
         items.sort(key=lambda item: (item.path not in first, random.Random(seed + _file(item.nodeid)).random()))
     else:
         items.sort(key=_rank_start)
@@ -98,6 +100,10 @@ def pytest_collection():
 
 def _is_essential(item: pytest.Item) -> bool:
     return any(re.match(pattern, item.nodeid) for pattern in ESSENTIAL)
+
+
+def _is_uncut(item: pytest.Item) -> bool:
+    return any(re.match(pattern, item.nodeid) for pattern in UNCUT)
 
 
 def _file(test: str) -> str:
@@ -130,7 +136,7 @@ def _rank_start(item: pytest.Item) -> int:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip what would begin too late."""
     minutes = item.config.getoption("--minutes")
-    may_wait = minutes is not None and item.get_closest_marker("slow") and not _is_essential(item)
+    may_wait = minutes is not None and item.get_closest_marker("slow") and not _is_uncut(item)
     if may_wait and time.monotonic() - item.config.stash[_BEGUN] > minutes * 60:
         pytest.skip(_LIMIT)
 

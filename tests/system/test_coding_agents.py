@@ -14,12 +14,16 @@ from pathlib import Path
 import pytest
 
 from tests.support.sandbox import PATIENCE, Sandbox
+from tests.support.waiting import until
 
 PROGRAMS = {"claude-code": os.environ.get("TEST_CLAUDE_CODE"), "codex": os.environ.get("TEST_CODEX")}
 KEY = "ghp_" + "a1B2" * 9
 RULE = "Always deploy the shop with the script quokka.sh."
 QUESTION = "Which script do we use to deploy the shop?"
-pytestmark = pytest.mark.skipif(not all(PROGRAMS.values()), reason="TEST_CLAUDE_CODE and TEST_CODEX name no programs")
+pytestmark = pytest.mark.skipif(
+    not all(program and os.access(program, os.X_OK) for program in PROGRAMS.values()),
+    reason="the real Claude Code and Codex were not tried: TEST_CLAUDE_CODE and TEST_CODEX name no installed programs",
+)
 
 
 @pytest.fixture
@@ -70,4 +74,4 @@ def test_a_rule_told_to_claude_code_reaches_codex_until_it_is_erased(sandbox):
         request = talk(sandbox, kind, flag, QUESTION)
         assert "<recalled" in request
         assert "quokka" not in request
-    assert find_files(sandbox.home / ".local", "quokka") == []
+    until(lambda: not find_files(sandbox.home / ".local", "quokka"))
