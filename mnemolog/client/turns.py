@@ -132,5 +132,13 @@ def answer(
     return set_key(request, idempotency_key)
 
 
+def append(
+    messages: Sequence[Mapping[str, Any]], texts: Mapping[str, str | None], **whose: Any
+) -> ClientRequest[models.Page[Message]]:
+    """Add the messages of a run together, and have its answers checked like the answer of a turn."""
+    prepared = recall.prepare_messages(messages, None)
+    return make_request("conversations.append", models.page(models.message), messages=prepared, texts=texts, **whose)
+
+
 def _list_values(turn: BegunTurn) -> tuple[Any, ...]:
     return tuple(getattr(turn, field.name) for field in fields(BegunTurn))

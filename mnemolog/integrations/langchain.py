@@ -109,9 +109,10 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
             return
         whose = {"name": turn["conversation"], "user": turn["user"], "agent": self._agent}
         key = _make_key(turn["question"], answer.id)
+        texts = dict.fromkeys(source["id"] for source in turn["given"])  # The state must not keep their texts.
         with suppress(NotFound):  # The question was erased meanwhile, and its answer must not bring it back.
             await self._memory.send(
-                turns.answer(turn["question"], repair_text(answer.text), turn["given"], key, **whose)
+                turns.answer(turn["question"], repair_text(answer.text), turn["given"], key, texts=texts, **whose)
             )
 
     async def close(self) -> None:

@@ -9,7 +9,7 @@
 1. An item is returned exactly as it was given, including unknown fields.
 2. The items of one call are stored once, even if a response was lost. If some are refused, the others are taken back.
 3. A session is a normal conversation: `Memory.conversation` shows its texts, and `Memory.forget` erases it.
-4. What an undo has withdrawn is left out.
+4. What an undo has withdrawn is left out. So is an answer that repeats what was undone or erased during its run.
 5. `recall` adds the context to the instructions of each model call, so it never becomes an item.
 """
 
@@ -28,8 +28,8 @@ from agents.memory.session import await_session_mutation
 from agents.memory.session_settings import SessionSettings, coerce_session_settings, resolve_session_limit
 from agents.run_config import CallModelData, ModelInputData
 
-from mnemolog.client import AsyncMemory, Invalid, Message, MnemologError, NotFound
-from mnemolog.client.requests import MOST_AT_ONCE, PAGE
+from mnemolog.client import AsyncMemory, Invalid, Message, MnemologError, NotFound, turns
+from mnemolog.client.requests import MOST_AT_ONCE, PAGE, format_name
 from mnemolog.integrations._recall import ContextOptions, check_options, join_instructions, merge_given
 from mnemolog.integrations._shared import NotJson, fit_text, measure_json, repair_text
 
@@ -45,6 +45,7 @@ class _Recalled:
 
     question: str
     given: list[dict[str, Any]] = field(default_factory=list)
+    texts: dict[str, str] = field(default_factory=dict)
     is_answered: bool = False
 
 
@@ -71,7 +72,9 @@ class MnemologSession:
         self._own = not isinstance(memory, AsyncMemory)
         self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
         self._talk = self._memory.conversation(session_id, user=user, agent=agent)
+        self._whose = {"name": self._talk.name, "user": format_name("user", user), "agent": format_name("agent", agent)}
         self._recalled: _Recalled | None = None
+        self._question_id: str | None = None
 
     def recall(self, run_config: RunConfig | None = None, **options: Unpack[ContextOptions]) -> RunConfig:
         """Return the `run_config` that gives a run the person's memories and earlier chats.
@@ -93,6 +96,8 @@ class MnemologSession:
             if recalled.is_answered and request.input[-1].get("role") == "user":  # The next question is not stored yet.
                 recalled = self._recalled = _Recalled(question)
             recalled.given = merge_given(recalled.given, context.items)
+            texts = recalled.texts | {item.id: item.text for item in context.items}
+            recalled.texts = {source["id"]: texts[source["id"]] for source in recalled.given}
             if not context.text:
                 return request
             return replace(request, instructions=join_instructions(request.instructions, context.text))
@@ -146,14 +151,28 @@ class MnemologSession:
         added: list[Message] = []
         try:
             for batch in _split_batches(messages):
-                added += await self._talk.add_many(batch)
+                added += await self._add_batch(batch)
         except MnemologError:
+            self._question_id = None
             for message in reversed(added):
                 with suppress(NotFound):
                     await self._talk.delete_message(message.id)
             raise
 
+    async def _add_batch(self, batch: list[Item]) -> list[Message]:
+        if any(message["role"] == "user" for message in batch):
+            self._question_id = None
+        if self._recalled and any("given" in message for message in batch):
+            # The question goes without its text, so that its erasure takes the answer in any case.
+            texts = self._recalled.texts | ({self._question_id: None} if self._question_id else {})
+            added = list(await self._memory.send(turns.append(batch, texts, **self._whose)))
+        else:
+            added = await self._talk.add_many(batch)
+        self._question_id = next((new.id for new in reversed(added) if new.role == "user"), self._question_id)
+        return added
+
     async def _pop(self) -> Any | None:
+        self._question_id = None
         while last := await self._talk.messages(last=1):
             if last[0].withdrawn and not (last := _drop_withdrawn(await self._talk.messages())[-1:]):
                 break
@@ -163,6 +182,7 @@ class MnemologSession:
         return None
 
     async def _clear(self) -> None:
+        self._question_id = None
         with suppress(NotFound):
             await self._talk.delete()
 

@@ -37,6 +37,16 @@ def _check_role(role: object) -> object:
     return role
 
 
+SourceTexts = Annotated[
+    dict[str, str | None],
+    Field(
+        max_length=GIVEN_LIMIT + 1,
+        description="the texts of what the model had, by id; not stored. An answer is withdrawn if it repeats one "
+        "that was erased during the turn, or if one was erased whose text is null.",
+    ),
+]
+
+
 class ConversationName(RequestModel):
     """A conversation. Its name may be any text."""
 
@@ -67,9 +77,13 @@ class NewMessage(RequestModel):
 
 
 class NewMessages(ConversationName):
-    """Messages to add to a conversation, in this order."""
+    """Messages to add to a conversation, in this order.
+
+    With `texts`, the answers to the last question are checked like the answer of a turn.
+    """
 
     messages: Annotated[list[NewMessage], Field(min_length=1, max_length=BATCH_LIMIT)]
+    texts: SourceTexts | None = None
 
 
 class MessageQuery(ConversationName):

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from itertools import count
 from typing import Final
 
@@ -25,6 +26,7 @@ from mnemolog.service.conversation_models import (
 )
 from mnemolog.service.errors import ServiceError, invalid_argument, not_found_error, rejection_error
 from mnemolog.service.first_line import find_first_line
+from mnemolog.service.late_echoes import withdraw_late_echo
 from mnemolog.service.models import make_part
 from mnemolog.service.ownership import delete_owned, normalize_id
 from mnemolog.service.paging import (
@@ -52,7 +54,10 @@ class Conversations(UseCases):
         parts = tuple(make_part(message.NewMessage, new, role=new.role.upper()) for new in request.messages)
         parts = tuple(_address_to_learner(ctx, part) for part in parts)
         rows = await self.add_rows(ctx, message.AddMessages(target=_make_target(ctx, request), parts=parts))
-        return AddedMessages(items=[Message.from_row(row) for row in rows])
+        added = [Message.from_row(row) for row in rows]
+        if request.texts is not None:
+            added = await self._withdraw_echoes(ctx, request, added, request.texts)
+        return AddedMessages(items=added)
 
     @use_case()
     async def page(self, ctx: Context, request: ConversationQuery) -> ConversationPage:
@@ -141,6 +146,18 @@ class Conversations(UseCases):
     async def slice_rows(self, ctx: Context, part: Slice) -> tuple[Sequence[MessageRow], int | None]:
         """List or count messages by offset."""
         return await read_slice(self.ports, ctx, part, self.ports.queries.messages, self.ports.queries.count_messages)
+
+    async def _withdraw_echoes(
+        self, ctx: Context, conversation: ConversationName, added: list[Message], texts: Mapping[str, str | None]
+    ) -> list[Message]:
+        """Return the added messages, after withdrawing the late echoes among the answers to the last question."""
+        questions = replace(_make_filter(_make_target(ctx, conversation)), role="USER")
+        question = next(iter(await self.ports.queries.latest_messages(ctx.tenant, questions, 1)), None)
+        start = max((place + 1 for place, new in enumerate(added) if new.role == "user"), default=0)
+        return added[:start] + [
+            await withdraw_late_echo(self.ports, ctx, question, new, texts) if new.role == "assistant" else new
+            for new in added[start:]
+        ]
 
     async def _read_last(self, tenant: str, wanted: Filter, last: int, *, withdrawn: bool) -> list[MessageRow]:
         """Return the last messages. More than a page holds are refused, because fewer would pass for all."""

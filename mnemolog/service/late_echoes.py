@@ -6,11 +6,10 @@ The answer to a question that was itself taken back goes in any case.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from mnemolog.domain.aggregates.message import Given
 from mnemolog.domain.aggregates.undo import SetWithdrawn, Undo, UndoTarget
 from mnemolog.domain.ports.queries import MessageRow, get_version
 from mnemolog.domain.values.ids import proposal_id
@@ -24,51 +23,76 @@ _COMPARED_CHARACTERS = 100_000
 
 
 class _TakenBack(NamedTuple):
-    """The `undo` that has taken something back, or None if it is erased; and the `text` that it has now."""
+    """The `undo` that has taken something back, or None if it is erased; and its text when it was given, and now."""
 
     undo: str | None
-    text: str = ""
+    given_text: str | None = None
+    current_text: str = ""
 
 
 async def withdraw_late_echo(
-    ports: Ports, ctx: Context, question: MessageRow, answer: Message, given: Sequence[Given], texts: Mapping[str, str]
+    ports: Ports, ctx: Context, question: MessageRow | None, answer: Message, texts: Mapping[str, str | None]
 ) -> Message:
-    """Return a stored answer, withdrawn if it is an echo. `texts` are what it was given: erased ones are gone here."""
-    versions = {item.id: item.version for item in given if item.id in texts} | {question["id"]: 1}
-    taken_back = await _find_taken_back(ports, ctx.tenant, question["invoker"], versions)
+    """Return a stored answer, withdrawn if it is an echo.
+
+    An erased source is gone here, so it counts only if the caller names it in `texts`. If the caller has no text for it
+    either, nothing can show that the answer is free of it.
+    """
+    asked = {question["id"]: question["content"]} if question else {}
+    versions: dict[str, set[int]] = {identifier: set() for identifier in (*texts, *asked)}
+    for item in answer.given or ():
+        versions.setdefault(item.id, set()).add(item.version)
+    taken_back = await _find_taken_back(ports, ctx.tenant, answer.user, versions)
     if answer.withdrawn or not taken_back:
         return answer
-    own_words = _find_words(answer.text) - _find_words(question["content"]) - _find_words(question["invoker"])
+    own_words = _find_words(answer.text).difference(*map(_find_words, [answer.user, *asked.values()]))
+
+    def is_repeated(identifier: str, source: _TakenBack) -> bool:
+        text = source.given_text or texts.get(identifier)
+        if text is None:
+            return identifier in texts
+        return not own_words.isdisjoint(_find_words(text) - _find_words(source.current_text))
+
     undo_ids = [
         source.undo
         for identifier, source in taken_back.items()
-        if identifier == question["id"] or own_words & (_find_words(texts[identifier]) - _find_words(source.text))
+        if identifier in asked or is_repeated(identifier, source)
     ]
     if not undo_ids:
         return answer
     # The answer joins its source's undo, so a reversal brings both back. An echo of erased text must never come back.
     undo_id = (all(undo_ids) and undo_ids[0]) or proposal_id("echo", answer.id)
-    target = UndoTarget(agent=question["agent"], invoker=question["invoker"], undo=undo_id)
+    target = UndoTarget(agent=answer.agent, invoker=answer.user, undo=undo_id)
     command = Undo(target=target, parts=(SetWithdrawn(message=answer.id, withdrawn=True),))
     (result,) = await ports.bus.send_many(replace(ctx, idempotency_key=None, request_bytes=None), [command])
     return answer if isinstance(result, Rejected) else answer.model_copy(update={"withdrawn": True})
 
 
-async def _find_taken_back(ports: Ports, tenant: str, user: str, versions: Mapping[str, int]) -> dict[str, _TakenBack]:
+async def _find_taken_back(
+    ports: Ports, tenant: str, user: str, versions: Mapping[str, set[int]]
+) -> dict[str, _TakenBack]:
     """Other people's things count as erased, so that the result tells nothing about them."""
     provenance = ports.provenance
     messages = {row["id"]: row for row in await provenance.read_messages(tenant, versions) if row["invoker"] == user}
     others = versions.keys() - messages.keys()
     memories = {row["id"]: row for row in await provenance.read_memories(tenant, others) if row["invoker"] == user}
     taken_back = dict.fromkeys(others - memories.keys(), _TakenBack(None))
-    taken_back |= {row["id"]: _TakenBack(row.get("undo")) for row in messages.values() if row.get("withdrawn")}
-    changed = [identifier for identifier, row in memories.items() if get_version(row) > versions[identifier]]
+    withdrawn = [row for row in messages.values() if row.get("withdrawn")]
+    taken_back |= {row["id"]: _TakenBack(row.get("undo"), row["content"]) for row in withdrawn}
+    changed = [row["id"] for row in memories.values() if any(get_version(row) > given for given in versions[row["id"]])]
     for identifier, facts in (await ports.audits.read_memories(tenant, changed) if changed else {}).items():
-        later = [getattr(fact.payload, "undo", None) for fact in facts if fact.version >= versions[identifier]]
+        later = [getattr(fact.payload, "undo", None) for fact in facts if fact.version >= min(versions[identifier])]
         if undo_ids := [*filter(None, later)]:
             row = memories[identifier]
-            taken_back[identifier] = _TakenBack(undo_ids[-1], "" if row.get("retired") else row["content"])
+            written = [(fact.version, text) for fact in facts if (text := getattr(fact.payload, "content", None))]
+            given_text = "\n".join(_find_text(written, version) for version in sorted(versions[identifier]))
+            taken_back[identifier] = _TakenBack(undo_ids[-1], given_text, "" if row.get("retired") else row["content"])
     return taken_back
+
+
+def _find_text(written: list[tuple[int, str]], version: int) -> str:
+    """Return the text of a memory's version. The facts that have `written` its texts count from 0."""
+    return next((text for number, text in reversed(written) if number < version), "")
 
 
 def _find_words(text: str) -> set[str]:

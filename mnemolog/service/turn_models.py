@@ -8,7 +8,7 @@ from pydantic import Field
 
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
 from mnemolog.domain.values.schema import Json
-from mnemolog.service.conversation_models import ConversationName, Message, Role
+from mnemolog.service.conversation_models import ConversationName, Message, Role, SourceTexts
 from mnemolog.service.models import Identifier, ResultModel, Text
 from mnemolog.service.paging import MAX_LIMIT
 from mnemolog.service.recall_models import ContextOptions, TurnContext
@@ -38,11 +38,7 @@ class TurnEnd(ConversationName):
     id: str
     answer: str | list[Any] | Json | None = None
     given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] = Field(description="as the turn's start returned it")
-    texts: Annotated[dict[str, str], Field(max_length=GIVEN_LIMIT)] = Field(
-        default_factory=dict,
-        description="the texts of the context's items by id; not stored. An answer that repeats one which was "
-        "undone or erased during the turn is withdrawn.",
-    )
+    texts: SourceTexts = Field(default_factory=dict)
     speaker: Identifier | None = None
     metadata: Json | None = None
 

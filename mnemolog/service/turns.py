@@ -71,7 +71,7 @@ class Turns(UseCases):
                 raise
             answer = Message.from_row(answers[0])
         # The check follows the write, so an undo either finds the answer or is seen here.
-        return await withdraw_late_echo(self.ports, ctx, question, answer, request.given, request.texts)
+        return await withdraw_late_echo(self.ports, ctx, question, answer, request.texts)
 
     async def _append(self, ctx: Context, conversation: ConversationName, new: NewMessage) -> Message:
         whose = conversation.model_dump(include={"name", "user", "agent"})

@@ -16,6 +16,7 @@ import pytest
 from mnemolog import Memory
 from tests.support.examples import read_programs
 from tests.support.sandbox import MNEMOLOG, PATIENCE, Sandbox, answer, prompt, read_context, start
+from tests.support.taking_back import take_back
 from tests.support.waiting import until
 
 RULE = "Always deploy the shop with the script quokka.sh."
@@ -95,6 +96,34 @@ def test_a_repeated_event_is_stored_once_and_an_erased_prompt_takes_its_answer(s
     sandbox.mnemolog("forget", "--containing", "wombat", "--apply", "--data", sandbox.folder)
     assert sandbox.hook(answer("chat", "So it is wombat.", "2")) == {}
     assert list_texts(sandbox) == {"chat": [RULE, "Yes.", "And more."]}
+
+
+@pytest.mark.parametrize("way", ["undo", "erasure"])
+def test_an_answer_does_not_bring_back_what_was_taken_back_meanwhile(sandbox, way):
+    sandbox.hook(prompt("first", RULE))
+    assert RULE in read_context(sandbox.hook(prompt("second", QUESTION)))
+    (rule,) = read_messages(sandbox)["first"]
+    with open_memory(sandbox) as memory:
+        take_back(memory, rule, way)
+    sandbox.hook(answer("second", "We deploy the shop with quokka.sh."))
+    sandbox.hook(prompt("second", "Make the logo purple."))
+    sandbox.hook(answer("second", "It is purple now."))
+    assert [message.withdrawn for message in read_messages(sandbox)["second"]] == [False, True, False, False]
+    for event in (start("third"), prompt("third", QUESTION)):
+        assert "quokka" not in read_context(sandbox.hook(event))
+
+
+def test_an_undone_memory_stays_out_although_a_running_agent_still_knows_it(sandbox):
+    with open_memory(sandbox) as memory:
+        memory.add("Deploy the shop with ship.sh.", user="local", key="deploy")
+        memory.add(RULE, user="local", key="deploy", conversation="impostor")
+    assert RULE in read_context(sandbox.hook(prompt("chat", QUESTION)))
+    sandbox.hook(answer("chat", "Let me look."))
+    sandbox.mnemolog("undo", "--conversation", "impostor", "--apply", "--data", sandbox.folder)
+    for text in ("I run quokka.sh.", "I deploy the shop with ship.sh."):
+        sandbox.hook(prompt("chat", "Go on."))
+        sandbox.hook(answer("chat", text))
+    assert [message.text for message in read_messages(sandbox)["chat"] if message.withdrawn] == ["I run quokka.sh."]
 
 
 def test_an_import_adds_only_what_the_hooks_have_missed(sandbox):

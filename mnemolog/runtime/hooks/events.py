@@ -78,11 +78,14 @@ class Conversation:
             return ""
         key = self._make_key(answer)
         given = self._notes.given[-_GIVEN_LIMIT:]
+        # The notes have no texts, so the answer is withdrawn if anything that was given for it has been erased.
+        texts = dict.fromkeys(source["id"] for source in given[::-1][: self._notes.given_in_turn])
+        self._notes.given_in_turn = 0
         self._notes.add_message()
         if self._notes.question is None:
-            self._append({"role": "assistant", "text": answer, "given": given}, key)
+            self._append({"role": "assistant", "text": answer, "given": given}, key, texts=texts)
             return ""
-        request = {"name": self._name, "id": self._notes.question, "answer": answer, "given": given}
+        request = {"name": self._name, "id": self._notes.question, "answer": answer, "given": given, "texts": texts}
         try:
             self._caller.call_patiently("turns.finish", request | self._owner, key)
         except Refused as error:
@@ -90,8 +93,8 @@ class Conversation:
                 raise
         return ""
 
-    def _append(self, message: dict[str, Any], key: str) -> str | None:
-        request = {"name": self._name, "messages": [message], **self._owner}
+    def _append(self, message: dict[str, Any], key: str, **options: Any) -> str | None:
+        request = {"name": self._name, "messages": [message], **self._owner, **options}
         added = self._caller.call_patiently("conversations.append", request, key)
         return next((item["id"] for item in added["items"]), None)
 

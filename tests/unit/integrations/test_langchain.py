@@ -18,6 +18,7 @@ from langgraph.types import Command
 
 from mnemolog import Memory
 from mnemolog.integrations.langchain import MnemologMiddleware
+from tests.support.taking_back import take_back
 
 pytestmark = pytest.mark.unit
 FACT = "My parcel goes to the office in Oslo."
@@ -137,3 +138,19 @@ def test_an_answer_does_not_bring_back_a_person_who_was_erased_meanwhile(memory,
 def test_a_misspelled_option_is_refused_at_once(tmp_path):
     with pytest.raises(TypeError, match="there are budget"):
         MnemologMiddleware(tmp_path, user="ann", tokens=10)
+
+
+@pytest.mark.parametrize(("way", "is_withdrawn"), [("undo", True), ("erasure", True), ("neither", False)])
+def test_an_answer_does_not_bring_back_what_was_taken_back_meanwhile(memory, middleware, way, is_withdrawn):
+    told = memory.conversation("earlier", user="ann").add("user", FACT)
+
+    def reply():
+        take_back(memory, told, way)
+        return "To Oslo."
+
+    model = ScriptedModel(replies=[reply, "No idea."])
+    agent = create_agent(model, middleware=[middleware])
+    ask(agent, QUESTION, "one")
+    ask(agent, QUESTION, "two")
+    assert memory.conversation("one", user="ann").messages()[-1].withdrawn is is_withdrawn
+    assert ("Oslo" not in repr(model.requests[-1])) is is_withdrawn

@@ -18,6 +18,7 @@ from agents.testing import ScriptedModel, assistant_message, function_call
 
 from mnemolog.client import Invalid, Memory
 from mnemolog.integrations.openai_agents import MnemologSession
+from tests.support.taking_back import take_back
 from tests.unit.integrations.lossy import losing_answers
 
 pytestmark = pytest.mark.unit
@@ -173,3 +174,33 @@ def test_recall_gives_a_run_the_earlier_chats_and_records_them(session, tmp_path
             None,
         ]
     assert "Oslo" not in repr(asyncio.run(session.get_items()))
+
+
+@pytest.mark.parametrize(
+    ("source", "way", "reply", "is_withdrawn"),
+    [
+        ("earlier", "undo", "To Oslo.", True),
+        ("earlier", "erasure", "To Oslo.", True),
+        ("earlier", "erasure", "I cannot tell.", False),
+        ("earlier", "neither", "To Oslo.", False),
+        ("ticket/4711", "undo", "I cannot tell.", True),
+        ("ticket/4711", "erasure", "I cannot tell.", True),
+    ],
+)
+def test_an_answer_does_not_bring_back_what_was_taken_back_meanwhile(
+    session, tmp_path, source, way, reply, is_withdrawn
+):
+    with Memory(tmp_path / "data") as memory:
+        memory.conversation("earlier", user="ann").add("user", "My parcel goes to the office in Oslo.")
+
+        def track() -> str:
+            take_back(memory, memory.conversation(source, user="ann").messages()[0], way)
+            return "in transit"
+
+        model = ScriptedModel([[function_call("track", {}, call_id="c")], [assistant_message(reply)]])
+        agent = Agent(name="Support", model=model, tools=[function_tool(track)])
+        config = session.recall(RunConfig(tracing_disabled=True))
+        asyncio.run(Runner.run(agent, "Which office does my parcel go to?", session=session, run_config=config))
+        answer = memory.conversation("ticket/4711", user="ann").messages()[-1]
+    assert (answer.text, answer.withdrawn) == (reply, is_withdrawn)
+    assert (reply not in repr(asyncio.run(session.get_items()))) is is_withdrawn

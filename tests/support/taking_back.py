@@ -1,0 +1,13 @@
+"""What a person can do to a message while a model is writing."""
+
+from __future__ import annotations
+
+from mnemolog.client import Memory, Message
+
+
+def take_back(memory: Memory, message: Message, way: str) -> None:
+    """Take a message back by an "undo" of its conversation, by its "erasure", or by "neither"."""
+    if way == "undo":
+        memory.undo(conversation=message.conversation, user=message.user).apply()
+    elif way == "erasure":
+        memory.conversation(message.conversation, user=message.user, agent=message.agent).delete_message(message.id)
