@@ -106,6 +106,11 @@ class Projector:
         """How far this projector has come."""
         return self._at or Checkpoint(0, START)
 
+    @property
+    def has_backlog(self) -> bool:
+        """Whether the last batch was full, and the next one is waiting."""
+        return self._ahead is not None
+
     async def step(self) -> int:
         """Apply the next batch and return its number of records; 0 once the views are at the end of the log."""
         try:

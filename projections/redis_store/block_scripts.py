@@ -1,15 +1,22 @@
-"""The Lua that finds the blocks of an index, and deletes those whose rows leave it."""
+"""The Lua that finds the blocks of an index, deletes those whose rows leave it, and queues the indexes that lack some.
+
+Each partition has a queue, a sorted set of names. An index that is searched by words is in the queue exactly while 64
+or more of its rows could be in a block of words and are in none. Every transaction that changes its rows or its blocks
+sees to that. So the queue survives a projector, a rebuild fills it, and the name of an erased person leaves it.
+"""
 
 from __future__ import annotations
 
 from mnemolog.projections.redis_store.client import Script
 
+_QUEUED_FROM_ROWS = 64
+
 LIST_BLOCKS = """
 local function list_blocks(key)
   local blocks = {}
   for n, field in ipairs(redis.call('HKEYS', key)) do
-    local first, last, name = string.match(field, '^(%S+) (%S+) %S+ (.*)$')
-    blocks[n] = {field = field, first = tonumber(first), last = tonumber(last), name = name}
+    local first, last, rows, name = string.match(field, '^(%S+) (%S+) (%S+) (.*)$')
+    blocks[n] = {field = field, first = tonumber(first), last = tonumber(last), rows = tonumber(rows), name = name}
   end
   return blocks
 end
@@ -29,3 +36,37 @@ for n, key in ipairs(KEYS) do
 end
 """)
 """Part of a batch's transaction. KEYS the blocks of indexes; ARGV for each, the scores of the rows that leave it."""
+
+QUEUE = f"""{LIST_BLOCKS}
+local function lacks_block(index, blocks)
+  local loose, covered_until = redis.call('ZCARD', index), -1
+  if loose < {_QUEUED_FROM_ROWS} then return false end
+  for _, block in ipairs(list_blocks(blocks)) do
+    if block.name == 'words' then
+      loose = loose - block.rows
+      covered_until = math.max(covered_until, block.last)
+    end
+  end
+  if loose < {_QUEUED_FROM_ROWS} then return false end
+  local newest, score = redis.call('ZRANGE', index, -1, -1)[1], 0
+  for n = 2, 8 do score = score * 256 + string.byte(newest, n) end
+  if score > covered_until then loose = loose - redis.call('ZLEXCOUNT', index, '[' .. string.sub(newest, 1, 8), '+') end
+  return loose >= {_QUEUED_FROM_ROWS}
+end
+local function find_next_turn(queue)
+  return (redis.call('ZRANGE', queue, -1, -1, 'WITHSCORES')[2] or 0) + 1
+end
+local function update_queue(queue, name, index, blocks)
+  if not lacks_block(index, blocks) then
+    redis.call('ZREM', queue, name)
+  elseif not redis.call('ZSCORE', queue, name) then
+    redis.call('ZADD', queue, find_next_turn(queue), name)
+  end
+end
+"""
+"""Rows with the highest score cannot be in a new block yet, because further rows may get that score."""
+
+UPDATE_QUEUE = Script(f"""{QUEUE}
+for n, name in ipairs(ARGV) do update_queue(KEYS[1], name, KEYS[2 * n], KEYS[2 * n + 1]) end
+""")
+"""The end of a batch's transaction. KEYS the queue, then each index and its blocks; ARGV the names of the indexes."""

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, RowOp, Unrank
-from mnemolog.projections.redis_store.block_scripts import DROP_BLOCKS
+from mnemolog.projections.redis_store.block_scripts import DROP_BLOCKS, UPDATE_QUEUE
 from mnemolog.projections.redis_store.client import RedisCommand
 from mnemolog.projections.redis_store.packing import (
     Places,
@@ -27,6 +27,7 @@ from mnemolog.projections.redis_store.packing import (
     unpack_places,
 )
 from mnemolog.projections.views import VERSION
+from mnemolog.projections.views.keys import find_searched_kind
 
 _ARGUMENTS = 1000
 LAST_UNMARKED_RELEASE = 8
@@ -66,6 +67,11 @@ class PartitionKeys:
     def directory(self) -> str:
         """The key of the set of all indexes' names."""
         return self.prefix + "indexes"
+
+    @property
+    def block_queue(self) -> str:
+        """The key of the queue of indexes that lack blocks (`block_scripts.py`)."""
+        return self.prefix + "block-queue"
 
     def row(self, key: str) -> str:
         """Return the key of a row."""
@@ -138,13 +144,19 @@ class Plan:
                 written += (prefix + key, pack_row(key, row.fields, row.places))
         yield from _split(("UNLINK",), dropped)
         yield from _split(("MSET",), written)
-        if self._vacated:  # In a script, because a reader may add a block until the transaction runs.
+        if self._vacated:  # In a script, because a block may be added until the transaction runs.
             scores = map(" ".join, self._vacated.values())
             yield ("EVAL", DROP_BLOCKS.text, len(self._vacated), *map(names.blocks, self._vacated), *scores)
         for index, members in self._leaving.items():
             yield from _split(("ZREM", names.index(index)), members)
         for index, members in self._entering.items():
             yield from _split(("ZADD", names.index(index)), members)
+        if searched := [index for index in self._leaving | self._entering if find_searched_kind(index)]:
+            keys = [
+                names.block_queue,
+                *(key for index in searched for key in (names.index(index), names.blocks(index))),
+            ]
+            yield ("EVAL", UPDATE_QUEUE.text, len(keys), *keys, *searched)
         emptied = [index for index, size in sizes.items() if size <= len(self._leaving[index])]
         yield from _split(("ZREM", names.directory), emptied)
         yield from _split(("ZADD", names.directory), [part for index in self._entering for part in ("0", index)])

@@ -6,7 +6,7 @@ that are not declared in `KEYS` belong to the same partition, so they are in the
 
 from __future__ import annotations
 
-from mnemolog.projections.redis_store.block_scripts import LIST_BLOCKS
+from mnemolog.projections.redis_store.block_scripts import LIST_BLOCKS, QUEUE
 from mnemolog.projections.redis_store.client import Script
 from mnemolog.projections.redis_store.packing import LUA
 from mnemolog.projections.redis_store.versions import CURRENT
@@ -48,7 +48,7 @@ return found
 """)
 """KEYS checkpoint, the attachments of rows; ARGV a name -> checkpoint, values."""
 
-PUT_BLOCK = _make_script(f"""{LIST_BLOCKS}
+PUT_BLOCK = _make_script(f"""{QUEUE}
 local rows = tonumber(ARGV[6])
 if at == ARGV[1] or rows == 0 or redis.call('ZLEXCOUNT', KEYS[2], ARGV[2], ARGV[3]) ~= rows then return {{at}} end
 for _, block in ipairs(list_blocks(KEYS[3])) do
@@ -57,9 +57,25 @@ for _, block in ipairs(list_blocks(KEYS[3])) do
   end
 end
 redis.call('HSET', KEYS[3], table.concat(ARGV, ' ', 4, 7), ARGV[8])
+if redis.call('ZSCORE', KEYS[4], ARGV[9]) then update_queue(KEYS[4], ARGV[9], KEYS[2], KEYS[3]) end
 return {{at}}
 """)
-"""KEYS checkpoint, index, its blocks; ARGV the mark of discarded views, two bounds, span, name, value -> checkpoint."""
+"""Store a block.
+
+KEYS checkpoint, index, its blocks, the queue; ARGV the mark of discarded views, two bounds, span, name, value, the
+index's name -> checkpoint.
+"""
+
+ROTATE_QUEUE = _make_script(f"""{QUEUE}
+local name, spans = redis.call('ZRANGE', KEYS[2], 0, 0)[1], {{}}
+if not name then return {{at}} end
+redis.call('ZADD', KEYS[2], find_next_turn(KEYS[2]), name)
+for _, block in ipairs(list_blocks(ARGV[1] .. name)) do
+  if block.name == 'words' then spans[#spans + 1] = block.field end
+end
+return {{at, name, spans}}
+""")
+"""KEYS checkpoint, queue; ARGV what keys of blocks begin with -> checkpoint, the first index, its blocks' fields."""
 
 BLOCKS = _make_script(f"""{LIST_BLOCKS}
 local blocks, found = list_blocks(KEYS[2]), {{at}}

@@ -42,6 +42,7 @@ from mnemolog.projections.redis_store.scripts import (
     OFFSETS,
     PAGE,
     PUT_BLOCK,
+    ROTATE_QUEUE,
     ROWS,
 )
 from mnemolog.projections.redis_store.versions import VersionTracker, parse_checkpoint, parse_filling, text_of
@@ -60,6 +61,8 @@ class RedisStore:
 
     A client belongs to one event loop.
     """
+
+    readers_store_blocks = False
 
     def __init__(
         self,
@@ -89,6 +92,10 @@ class RedisStore:
     def expect(self, partition: int, offset: int) -> None:
         """Refuse reads of a partition until its checkpoint has reached this fact offset; 0 for an empty log."""
         self._seen[partition] = max(offset, self._seen.get(partition, 0))
+
+    async def identify_views(self, partition: int) -> tuple[int, str]:
+        """Return a value that changes once a call has met another server or version. Redis is asked only once."""
+        return self._client.servers_met, (await self._versions.names(partition)).version
 
     # ---- writes ------------------------------------------------------------------------------------------------------
 
@@ -175,10 +182,23 @@ class RedisStore:
         bounds = (b"[" + pack_member(span.first, "", ""), b"(" + pack_member(span.last + 1, "", ""))
 
         async def ask(names: PartitionKeys) -> Any:
-            keys = [names.checkpoint, names.index(index), names.blocks(index)]
-            return await self._wire.run(PUT_BLOCK, keys, text_of(redis_discard.DISCARDED), *bounds, *span, name, value)
+            keys = [names.checkpoint, names.index(index), names.blocks(index), names.block_queue]
+            discarded = text_of(redis_discard.DISCARDED)
+            return await self._wire.run(PUT_BLOCK, keys, discarded, *bounds, *span, name, value, index)
 
         await self._read(partition, ask)
+
+    async def rotate_block_queue(self, partition: int) -> tuple[str, Sequence[Span]] | None:
+        """Return the next index that lacks blocks of words, with the spans of those it has; None if no index does.
+
+        The index moves to the end of the queue, and stays there until it has its blocks.
+        """
+
+        async def ask(names: PartitionKeys) -> Any:
+            return await self._wire.run(ROTATE_QUEUE, [names.checkpoint, names.block_queue], names.blocks(""))
+
+        _, queued = await self._read(partition, ask)
+        return (queued[0].decode(), sorted(map(_parse_span, queued[1]))) if queued else None
 
     # ---- reads -------------------------------------------------------------------------------------------------------
 
@@ -280,7 +300,7 @@ class RedisStore:
             return await self._wire.run(BLOCKS, [names.checkpoint, names.blocks(index)], name, start, limit)
 
         _, page = await self._read(partition, ask)
-        return [(Span(*map(int, field.split()[:3])), value) for field, value in page]
+        return [(_parse_span(field), value) for field, value in page]
 
     async def close(self) -> None:
         """Close every connection."""
@@ -394,6 +414,10 @@ class _Scan:
         places = [unpack_member(member, self._stem) for member in found[::2]]
         entries = [(score, key, unpack_fields(row, key)) for (score, key), row in zip(places, found[1::2], strict=True)]
         return [entry for entry in entries if fits(entry[2], self._matches)]
+
+
+def _parse_span(field: bytes) -> Span:
+    return Span(*map(int, field.split()[:3]))
 
 
 def _judge_batch(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint) -> Applied:

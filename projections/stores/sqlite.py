@@ -64,6 +64,8 @@ _T = TypeVar("_T")
 class SqliteStore:
     """The store: one writer, which calls `apply`, and any number of readers."""
 
+    readers_store_blocks = True
+
     def __init__(
         self, connect: Callable[[], sqlite3.Connection], fresh: RowCache | None = None, *, replacing: bool = False
     ) -> None:

@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
 
 from mnemolog.domain.integrity import canonical_json
@@ -25,6 +26,7 @@ LEARNED = '["learned"]'
 """The messages that have left `UNLEARNED` because they were read."""
 POLICIES = '["policies"]'
 """The index of the tenants that have set a policy."""
+_MESSAGES_OF_OWNER = re.compile(r'\["messages","(?:[^"\\]|\\.)*","owner",')
 
 
 @lru_cache(4_096)  # a session's events all go to the same two
@@ -46,6 +48,13 @@ def by_invoker(what: str, tenant: str, invoker: str) -> str:
 def by_owner(what: str, tenant: str, agent: str, invoker: str) -> str:
     """Return the index of an owner's memories, messages or conversations."""
     return index(what, tenant, "owner", invoker) + agent
+
+
+def find_searched_kind(name: str) -> str | None:
+    """Return "memories" or "messages" if a search by words reads an owner's rows from this index, or else None."""
+    if name.startswith('["changed",'):
+        return "memories"
+    return "messages" if _MESSAGES_OF_OWNER.match(name) else None
 
 
 def by_name(what: str, tenant: str, field: str, value: str, agent: str, invoker: str) -> str:

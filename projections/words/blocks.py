@@ -1,10 +1,11 @@
 """Keep what searches need of an owner's rows in stored blocks, so that no process reads all texts again.
 
 1. A block stands for up to a thousand consecutive rows of an index. The store deletes it in the transaction that
-   erases one of them (`Store.put_block`), and the next reader makes this one block again.
+   erases one of them (`Store.put_block`), and only this one block is made again.
 2. The blocks of an index begin at the score 0 and follow each other without a gap. The newest rows have none yet.
 3. Rows are read in pages, and the texts of only one block are in memory at a time.
 4. Blocks are a cache. One that is damaged counts as missing, and one that cannot be stored is used all the same.
+5. In a folder, a search stores the blocks that it makes. In Redis only the projector does (`block_keeper.py`).
 """
 
 from __future__ import annotations
@@ -27,9 +28,13 @@ Entry = tuple[int, str, Row]
 """A row as the store lists it, after its score and its key."""
 Fields = Mapping[str, Any]
 """The content of a block: arrays of numbers, and values of JSON."""
+MakeFields = Callable[[Sequence[Row]], Fields]
 
 FORMAT = 1
-"""Raise this when the same rows give other fields, as with new rules for terms. Older blocks are then made again."""
+"""Raise this when the same rows give other fields, as with new rules for terms. A folder then makes its blocks again.
+
+For Redis, the same release must raise `views.VERSION`: projectors do not look into the blocks that they have stored.
+"""
 BLOCK_ROWS = 1_024
 _BLOCK_CHARACTERS = 1_000_000
 _LOOSE_ROWS = 64
@@ -75,48 +80,92 @@ class BlockShelf:
         except Unavailable as error:
             _log.debug("a block of the search index is not stored: %s", error)
 
-    async def load_words(
-        self, make_fields: Callable[[Sequence[Row]], Fields], *, stored: bool = True
-    ) -> tuple[list[Block], list[Entry]]:
+    async def load_words(self, make_fields: MakeFields, *, stored: bool = True) -> tuple[list[Block], list[Entry]]:
         """Return blocks for the index, and the newest rows, which are in none. Missing blocks are made on a thread.
 
-        Without `stored`, blocks are neither read nor written.
+        They are stored if the store leaves that to its readers. Without `stored`, blocks are neither read nor written.
         """
         blocks: list[Block] = []
+        is_writer = stored and self._store.readers_store_blocks
 
         async def add_block(entries: Sequence[Entry], last: int) -> None:
-            span = Span(_find_start(blocks), last, len(entries))
-            fields = await asyncio.to_thread(make_fields, [row for _, _, row in entries])
-            blocks.append(Block(span, {**fields, "is_full": _is_full(len(entries), _count_characters(entries))}))
-            if stored:
+            blocks.append(await _make_block(make_fields, entries, _find_start(blocks), last))
+            if is_writer:
                 await self.write(_WORDS, blocks[-1])
 
-        async def add_full_blocks(end: int | None) -> list[Entry]:
-            """Return the rows before `end` that are left over. Rows with one score stay together."""
-            entries: list[Entry] = []
-            characters = 0
-            async for entry in self._iterate_entries(_find_start(blocks), end):
-                if _is_full(len(entries), characters) and entry[0] != entries[-1][0]:
-                    await add_block(entries, entry[0] - 1)
-                    entries = []
-                    characters = 0
-                entries.append(entry)
-                characters += len(entry[2]["content"])
-            return entries
+        async def add_blocks(end: int | None) -> list[Entry]:
+            """Return the rows that are left over, which happens only without an `end`."""
+            left_over: list[Entry] = []
+            async for entries, last in self._iterate_runs(_find_start(blocks), end):
+                if last is None:
+                    left_over = entries
+                else:
+                    await add_block(entries, last)
+            return left_over
 
         for block in [block async for block in self.read(_WORDS)] if stored else ():
-            if _find_start(blocks) < block.span.first and (gap := await add_full_blocks(block.span.first)):
-                await add_block(gap, block.span.first - 1)
+            if _find_start(blocks) < block.span.first:
+                await add_blocks(block.span.first)
             if _find_start(blocks) <= block.span.first:  # Otherwise another process has replaced the one before it.
                 blocks.append(block)
-        newest = await add_full_blocks(None)
-        if _count_settled(newest) >= _LOOSE_ROWS and blocks and not blocks[-1].fields["is_full"]:
+        newest = await add_blocks(None)
+        if is_writer and _count_settled(newest) >= _LOOSE_ROWS and blocks and not blocks[-1].fields["is_full"]:
             blocks.pop()  # It grows, or short programs would leave many small blocks.
-            newest = await add_full_blocks(None)
+            newest = await add_blocks(None)
         if (settled := _count_settled(newest)) >= _LOOSE_ROWS:
             await add_block(newest[:settled], newest[-1][0] - 1)
             del newest[:settled]
         return blocks, newest
+
+    async def store_missing_block(self, make_fields: MakeFields, spans: Sequence[Span]) -> bool:
+        """Make and store the first block of words that is missing beside `spans`; return whether there was one.
+
+        Only the rows of that block and the last stored block are read. Raises Unavailable.
+        """
+        async for start, end in self._iterate_gaps(spans):
+            async for entries, last in self._iterate_runs(start, end):
+                if last is not None:
+                    block = await _make_block(make_fields, entries, start, last)
+                elif settled := _count_settled(entries):
+                    block = await _make_block(make_fields, entries[:settled], start, entries[-1][0] - 1)
+                else:
+                    return False
+                await self._store.put_block(self._partition, self._index, _WORDS, block.span, _pack_block(block, 0))
+                return block.span not in spans
+        return False
+
+    async def _iterate_gaps(self, spans: Sequence[Span]) -> AsyncIterator[tuple[int, int | None]]:
+        """Yield the start and end of each range without a block. The last range includes a block that can grow."""
+        start = 0
+        for span in spans:
+            if start < span.first:
+                yield start, span.first
+            start = span.last + 1
+        if spans and not await self._is_stored_and_full(spans[-1]):
+            start = spans[-1].first
+        yield start, None
+
+    async def _is_stored_and_full(self, span: Span) -> bool:
+        page = await self._store.blocks(self._partition, self._index, _WORDS, start=span.first, limit=1)
+        fields = _unpack_block(page[0][1], span, 0) if page else None
+        return fields is not None and bool(fields["is_full"])
+
+    async def _iterate_runs(self, start: int, end: int | None) -> AsyncIterator[tuple[list[Entry], int | None]]:
+        """Yield the rows of each block before `end`, with the block's last score. Rows with one score stay together.
+
+        Without an `end`, the newest rows come with None: their block is not complete.
+        """
+        entries: list[Entry] = []
+        characters = 0
+        async for entry in self._iterate_entries(start, end):
+            if _is_full(len(entries), characters) and entry[0] != entries[-1][0]:
+                yield entries, entry[0] - 1
+                entries = []
+                characters = 0
+            entries.append(entry)
+            characters += len(entry[2]["content"])
+        if entries:
+            yield entries, None if end is None else end - 1
 
     async def _iterate_entries(self, start: int, end: int | None) -> AsyncIterator[Entry]:
         after = (start, "")
@@ -129,6 +178,12 @@ class BlockShelf:
             if len(page) < _PAGE_ROWS:
                 return
             after = page[-1][:2]
+
+
+async def _make_block(make_fields: MakeFields, entries: Sequence[Entry], first: int, last: int) -> Block:
+    fields = await asyncio.to_thread(make_fields, [row for _, _, row in entries])
+    is_full = _is_full(len(entries), _count_characters(entries))
+    return Block(Span(first, last, len(entries)), {**fields, "is_full": is_full})
 
 
 def _find_start(blocks: Sequence[Block]) -> int:

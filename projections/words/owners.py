@@ -77,7 +77,8 @@ def _summarise(row: Row) -> Row:
     return {name: row[name] for name in _SUMMARY if name in row} | {"hash": hash_text(row["content"])}
 
 
-def _make_block_fields(rows: Sequence[Row]) -> Fields:
+def make_block_fields(rows: Sequence[Row]) -> Fields:
+    """Return what a block keeps of consecutive memories."""
     return {"memories": [_summarise(row) for row in rows], **make_postings([row["content"] for row in rows])}
 
 
@@ -180,7 +181,7 @@ class _Owner:
         self._state = _UNREAD  # if this search is cancelled, the next one loads all
         if fresh is None:
             self._memories = _Memories()
-            blocks, fresh = await BlockShelf(self._store, self._partition, self._index).load_words(_make_block_fields)
+            blocks, fresh = await BlockShelf(self._store, self._partition, self._index).load_words(make_block_fields)
             fields = [block.fields for block in blocks]
             memories = self._memories = await asyncio.to_thread(_Memories, fields) if blocks else _Memories()
             newest = blocks[-1].span.last if blocks else -1

@@ -15,6 +15,8 @@ from mnemolog.projections.stores.matching import fits
 class MemoryStore:
     """Keeps rows, their places and a checkpoint for each partition."""
 
+    readers_store_blocks = True
+
     def __init__(self) -> None:
         """Start empty."""
         self.all_rows: dict[int, dict[str, dict[str, Any]]] = {}

@@ -97,6 +97,9 @@ class Span(NamedTuple):
 class Store(Protocol):
     """The views of one deployment: rows of JSON fields, and indexes that order row keys by an integer score."""
 
+    readers_store_blocks: bool
+    """Whether a search stores the blocks of words that it has made. If not, a worker keeps them current."""
+
     async def apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
         """Apply the operations of a batch and its checkpoint in one transaction.
 
@@ -173,7 +176,7 @@ class Store(Protocol):
         ...
 
     async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
-        """Keep bytes that were computed from one or more consecutive rows of an index. Any reader may do this.
+        """Keep bytes that were computed from one or more consecutive rows of an index.
 
         1. The block is ignored unless the span has exactly its number of rows, so it cannot bring back an erased one.
         2. It replaces the blocks of this name that it overlaps.

@@ -1,4 +1,4 @@
-"""The role `projector`: keep the views in Redis up to date.
+"""The role `projector`: keep the views in Redis up to date, and with them the blocks that searches read.
 
 Each version of the views has its own keys and its own group, so the projectors of two releases work side by side.
 """
@@ -11,12 +11,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
-from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import FACTS
+from mnemolog.projections.block_keeper import BlockKeeper
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.redis_store.earlier_releases import AbandonedViews, EarlierViews
 from mnemolog.projections.redis_store.files import RedisFiles
+from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.views import VERSION
 from mnemolog.runtime.distributed.clients import open_earlier_views, redis_files, store
 from mnemolog.runtime.distributed.role import MonitoredWork, WorkerRole
@@ -36,7 +37,9 @@ def create_role(settings: Settings, watch: Instrumentation) -> WorkerRole:
     return WorkerRole(settings, "projector", FACTS, partial(_open_work, watch), GROUP)
 
 
-async def project(log: KafkaLog, views: Store, condition: PartitionHealth, watch: Instrumentation) -> None:
+async def project(
+    log: KafkaLog, views: RedisStore, keeper: BlockKeeper, condition: PartitionHealth, watch: Instrumentation
+) -> None:
     """Project a partition until cancelled. `step` waits at the end of the log, so this loop does not spin.
 
     It is not ready before the views have what the log had at its start: an upgrade waits for that.
@@ -44,18 +47,26 @@ async def project(log: KafkaLog, views: Store, condition: PartitionHealth, watch
     partition = condition.partition
     projector = Projector(log, views, partition, applied=partial(watch.record_batch, "projector", condition))
     first_end: int | None = None
+    known_views: tuple[int, str] | None = None
     strays = len(log.list_strays(partition))
     while True:
         try:
             if first_end is None:
                 first_end = await log.end(partition)
-            if not await projector.step():
+            if not (records := await projector.step()):
                 condition.report_caught_up()
                 first_end = 0
             condition.report_progress(projector.checkpoint.offset)
             if condition.at + 1 < first_end:  # The log ends with a marker.
                 condition.report_blocked(f"fills the views: at offset {condition.at} of {first_end}")
+            current_views = await views.identify_views(partition)
+            if projector.has_backlog:
+                keeper.suspend(partition)
+            elif records or current_views != known_views:  # Rebuilt or restored views have a queue of their own.
+                keeper.request(partition)
+            known_views = current_views
         except Unavailable as error:
+            known_views = None  # The batch may have been applied all the same.
             condition.report_blocked(str(error))
             _log.warning("partition %d: %s", partition, error)
             await asyncio.sleep(_RETRY_SECONDS)
@@ -95,18 +106,22 @@ async def _open_work(
     files = redis_files(settings)
     views = store(settings, files.note_drop)
     rewriting = asyncio.create_task(files.run(), name="mnemolog-redis-files")
+    keeper = BlockKeeper(views)
+    keeping = asyncio.create_task(keeper.run(), name="mnemolog-blocks")
     try:
         async with open_earlier_views(settings) as earlier:
 
             async def work(condition: PartitionHealth) -> None:
                 tidying = asyncio.create_task(_drop_abandoned(earlier, files, condition), name="mnemolog-earlier-views")
                 try:
-                    await project(log, views, condition, watch)
+                    await project(log, views, keeper, condition, watch)
                 finally:
+                    keeper.suspend(condition.partition)
                     tidying.cancel()
 
             yield work
     finally:
         rewriting.cancel()
+        keeping.cancel()
         await views.close()
         await files.close()
