@@ -40,7 +40,7 @@ def _list_conversations(memory: Memory, options: argparse.Namespace) -> None:
         print_json(talks)
         return
     for talk in talks:
-        print_row(talk.name, _format_time(talk.updated), talk.agent, talk.messages, talk.title or "")
+        print_row(talk.name, _format_time(talk.updated), talk.agent, talk.messages, talk.title or talk.first_line or "")
 
 
 def _show_conversation(memory: Memory, options: argparse.Namespace) -> None:

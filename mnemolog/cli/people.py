@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import re
 import shlex
 import sys
 from collections.abc import Mapping, Sequence
@@ -89,7 +90,8 @@ async def _erase(settings: Settings, options: argparse.Namespace) -> int:
     if options.json:
         _put(None, json.dumps({"id": result.id, **counts, **result.model_dump(exclude={"erased"})}))
     else:
-        _put(None, f"erased: {_describe_counts(counts)} (erasure {result.id})")
+        erased = re.sub(r"\d+ agents?", r"the data of \g<0>", _describe_counts(counts))
+        _put(None, f"erased: {erased} (erasure {result.id})")
     _warn_of_similar(result.similar, "erased", compared=result.compared)
     _warn_of_speech(result.spoke_in, "erased")
     if not result.done and not any(result.left.model_dump(exclude={"conversations"}).values()):

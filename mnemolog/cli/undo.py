@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import shlex
 import sys
 from collections.abc import Iterator
 from dataclasses import fields
@@ -49,7 +50,7 @@ def _run_undo(settings: Settings, options: argparse.Namespace) -> int:
     if options.json:
         sys.stdout.write(json.dumps({"applied": options.apply, **_to_json(undo)}, default=_to_json, indent=2) + "\n")
     else:
-        sys.stdout.writelines(f"{strip_controls(line)}\n" for line in _format_undo(undo, applied=options.apply))
+        sys.stdout.writelines(f"{strip_controls(line)}\n" for line in _format_undo(undo, options))
     return 0
 
 
@@ -59,7 +60,7 @@ def _to_json(value: Any) -> Any:
     return {field.name: getattr(value, field.name) for field in fields(value)}
 
 
-def _format_undo(undo: Undone, *, applied: bool) -> Iterator[str]:
+def _format_undo(undo: Undone, options: argparse.Namespace) -> Iterator[str]:
     echoes = {change.id for change in undo.changes if change.echo}
     staying = [answer for answer in undo.answers if answer.id not in echoes]
     sections = {
@@ -74,10 +75,16 @@ def _format_undo(undo: Undone, *, applied: bool) -> Iterator[str]:
     yield from (f"Warning: {warning}" for warning in undo.warnings)
     if not undo.changes:
         yield "There is nothing to undo."
-    elif applied:
-        yield f"Undone. To reverse it: mnemolog undo --of {undo.id} --apply"
+    elif options.apply:
+        yield f"Undone. To reverse it: mnemolog undo --of {undo.id}{_repeat_options(options)} --apply"
     else:
         yield f"Nothing has changed yet. To do it, add: --until {undo.until.isoformat()} --apply"
+
+
+def _repeat_options(options: argparse.Namespace) -> str:
+    """Return the options that lead to the same data. A token is a secret, so it is left out."""
+    values = {name: getattr(options, name) for name in ("user", "tenant", "data", "config", "to")}
+    return "".join(f" --{name} {shlex.quote(str(value))}" for name, value in values.items() if value)
 
 
 def format_item(label: str, item: UndoChange | UndoConflict | UndoAnswer | ErasureItem) -> str:

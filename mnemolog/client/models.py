@@ -88,7 +88,11 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class ConversationSummary:
-    """A conversation in a list: its name, whose it is, how many messages it has, and when the first and last came."""
+    """A conversation in a list.
+
+    `messages` counts its messages. `created` and `updated` are the times of the first and the last one. A conversation
+    without a `title` has a `first_line`, which is the beginning of what was said.
+    """
 
     name: str
     user: str
@@ -97,6 +101,7 @@ class ConversationSummary:
     created: datetime
     updated: datetime
     title: str | None = None
+    first_line: str | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,9 +224,8 @@ def parse_message_fields(body: Mapping[str, Any]) -> Json:
 def conversation(said: Mapping[str, Any]) -> ConversationSummary:
     """Return a conversation of a list."""
     created, updated = (datetime.fromisoformat(said[name]) for name in ("created", "updated"))
-    return ConversationSummary(
-        said["name"], said["user"], said["agent"], said["messages"], created, updated, said.get("title")
-    )
+    labels = {name: said.get(name) for name in ("title", "first_line")}
+    return ConversationSummary(said["name"], said["user"], said["agent"], said["messages"], created, updated, **labels)
 
 
 def version(said: Mapping[str, Any]) -> Version:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
-from pydantic import Field
+from pydantic import Field, field_validator
 
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
 from mnemolog.domain.values.schema import Json
@@ -30,6 +30,15 @@ class TurnStart(ContextOptions, ConversationName):
     speaker: Identifier | None = None
     title: Identifier | None = None
     metadata: Json | None = None
+
+    @field_validator("question", mode="before")
+    @classmethod
+    def _check_question(cls, question: object) -> object:
+        """Refuse in one sentence, where pydantic would list each member of the union."""
+        if not question or not isinstance(question, str | list):
+            message = "must be a text or a list of content parts, and must not be empty"
+            raise ValueError(message)
+        return question
 
 
 class TurnEnd(ConversationName):

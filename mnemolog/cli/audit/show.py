@@ -133,13 +133,13 @@ def parse_subject(options: argparse.Namespace) -> AuditSubject:
     owner = (options.tenant, options.agent, options.invoker)
     given = [options.stream is not None, any(part is not None for part in owner), options.command is not None]
     if sum(given) != 1:
-        message = "name one thing: a stream or an id, --command, or --tenant with --agent and --invoker"
+        message = "name one thing: a stream or an id, --command, or --user with --agent"
         raise BadConfiguration(message)
     if not given[1]:
         return AuditSubject(stream=options.stream, command=options.command)
     tenant, agent, invoker = owner
     if tenant is None or agent is None or invoker is None:
-        message = "an owner is a --tenant, an --agent and an --invoker"
+        message = "name both --user and --agent (most data has --agent assistant), and --tenant if there are several"
         raise BadConfiguration(message)
     return AuditSubject(owner=(tenant, agent, invoker))
 

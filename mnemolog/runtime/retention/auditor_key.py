@@ -13,12 +13,13 @@ from mnemolog.domain.values.errors import Malformed
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
 _SEED_BYTES = 32
+_HOW_TO_MAKE = "`mnemolog audit sign --key FILE --heads FOLDER` creates one"
 
 
 def load_key(settings: Settings, *, make: bool = False) -> HeadKey:
     """Return the auditor's key; with `make`, create it if it is missing. Raises BadConfiguration."""
     if not settings.audit_key:
-        message = "MNEMOLOG_AUDIT_KEY (or --key) must name the file of the auditor's key"
+        message = f"MNEMOLOG_AUDIT_KEY (or --key) must name the file of the auditor's key; {_HOW_TO_MAKE}"
         raise BadConfiguration(message)
     file = Path(settings.audit_key)
     if make and not file.exists():
@@ -32,6 +33,9 @@ def read_key(file: Path) -> HeadKey:
     """Read a key: 32 bytes in hex. Raises BadConfiguration."""
     try:
         return HeadKey(bytes.fromhex(text_of(file.read_bytes()).strip()))
+    except FileNotFoundError:
+        message = f"{file} is not an auditor's key: there is no such file; {_HOW_TO_MAKE}"
+        raise BadConfiguration(message) from None
     except (OSError, ValueError, Malformed) as error:
         message = f"{file} is not an auditor's key, 32 bytes in hex: {error}"
         raise BadConfiguration(message) from None

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 import shutil
 import subprocess
 
@@ -40,6 +41,26 @@ def test_a_conversation_is_shown_and_its_text_stays_text(run):
         assert "no conversation" in run("conversations", "order", code=1)
         memory.conversation("order", user="ann").add("user", "Hi")
         assert "--agent" in run("conversations", "order", "--user", "ann", code=1)
+
+
+def test_a_lie_is_found_by_its_first_line_and_its_undo_is_reversed_as_printed(run):
+    with Memory("my memory") as memory:
+        talk = memory.conversation("7f3a", user="ann")
+        talk.add("user", "My account is 6666.")
+        where = ["--user", "ann", "--data", "my memory"]
+        assert run("conversations", *where).endswith("\tMy account is 6666.\n")
+        reversal = run("undo", "--conversation", "7f3a", "--apply", *where).partition("To reverse it: mnemolog ")[2]
+        assert talk.messages(withdrawn=False) == []
+        run(*shlex.split(reversal))
+        assert len(talk.messages(withdrawn=False)) == 1
+
+
+@pytest.mark.parametrize("key", [[], ["--key", "audit.key"]])
+def test_a_receipt_without_a_key_says_how_to_make_one_and_erases_nothing(run, key):
+    run("add", "Ann likes tea.", "--user", "ann")
+    assert "mnemolog audit sign" in run("people", "erase", "ann", "--receipt", "receipt.json", *key, code=2)
+    assert "--agent assistant" in run("audit", "show", "--user", "ann", code=2)
+    assert run("people", "erase", "ann").startswith("erased: the data of 1 agent (")
 
 
 def test_a_corrected_memory_is_exported_and_imported_with_its_history(run, tmp_path):
