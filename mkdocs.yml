@@ -15,6 +15,7 @@ theme:
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
+extra_css: [site.css]
 plugins: [search]
 markdown_extensions:
   - attr_list
@@ -46,6 +47,7 @@ nav:
       - Embedding models: models.md
       - The console: console.md
       - Retention and erasure: erasure.md
+      - A privacy request: privacy-requests.md
       - Auditing: audit.md
   - Kafka:
       - Publishing: publishing.md
@@ -56,6 +58,7 @@ nav:
       - Deploying: deploying.md
       - Operations: operations.md
       - Backup: backup.md
+      - Upgrading: upgrading.md
       - Repair: repair.md
       - Identity providers: identity.md
       - Security: security.md

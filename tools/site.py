@@ -29,7 +29,7 @@ _MOVED = {
 }
 _LINK = re.compile(r"\]\((?!https?:|mailto:|#)([^)#\s]+)(#[^)]*)?\)")
 _SCHEMAS = "docs/schemas"
-_AS_THEY_ARE = (".json", ".png")
+_AS_THEY_ARE = (".css", ".json", ".png")
 """Files below `docs` that are copied unchanged."""
 
 

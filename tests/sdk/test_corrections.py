@@ -14,7 +14,6 @@ from starlette.background import BackgroundTask
 from mnemolog.cli.main import main
 from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, NotAllowed, NotFound
 from tests.sdk.wire import Http, bearer
-from tests.support.examples import read_programs, run_program
 
 pytestmark = pytest.mark.sdk
 
@@ -303,10 +302,3 @@ def test_plans_and_results_are_plain_data(memory, token):
         assert pickle.loads(pickle.dumps(results)) == results  # noqa: S301 -- our own
         assert memory.list() == []
     assert memory.list(retired=True) == []
-
-
-def test_the_programs_of_the_manual(memory, capsys):
-    outputs = read_programs("corrections.md", "text")
-    for program, output in zip(read_programs("corrections.md"), outputs, strict=True):
-        run_program(program, memory=memory)
-        assert capsys.readouterr().out == output

@@ -37,3 +37,9 @@ def run_program(program, **names):
     """Run a page's program in this process; return its variables."""
     exec(program, names)  # noqa: S102 -- the manual's own
     return names
+
+
+def join_lines(script):
+    """Return the commands of a block of shell, one for each line, without empty lines and comments."""
+    lines = script.replace("\\\n", " ").splitlines()
+    return [line for line in lines if line.strip() and not line.startswith("#")]

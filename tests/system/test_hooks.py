@@ -287,7 +287,7 @@ def test_a_mistake_never_blocks_the_agent(sandbox, stdin, arguments, reason):
 def test_the_guide_runs(sandbox):
     """Each command prints what the page shows; "…" stands for anything."""
     page = "".join(read_programs("coding-agents.md", "console"))
-    steps = re.findall(r"^\$ (.*)\n((?:[^$\n].*\n)*)", page, re.MULTILINE)
+    steps = re.findall(r"^\$ (.*(?:\n    .*)*)\n((?:[^$\n].*\n)*)", page, re.MULTILINE)
     assert len(steps) > 5
     for command, shown in steps:
         patient = re.sub(r"mnemolog hook$", f"mnemolog hook --timeout {PATIENCE}", command)

@@ -1,15 +1,12 @@
-"""The programs of the guides for newcomers run as they are printed."""
+"""The guides whose programs need pytest or a language model run as they are printed."""
 
 import json
 import re
-import shlex
 import subprocess
 import sys
 
 import pytest
 
-from mnemolog import Memory
-from mnemolog.cli.main import main
 from tests.support import models
 from tests.support.examples import read_programs, run_program
 
@@ -20,21 +17,6 @@ pytestmark = pytest.mark.unit
 def in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-
-
-@pytest.mark.parametrize("page", ["concepts.md", "coming-from.md", "importing.md"])
-def test_a_program_prints_what_its_comments_say(page, capsys):
-    (program,) = read_programs(page)
-    run_program(program)
-    assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*\)  # (.*)", program)
-
-
-def test_the_result_of_get_all_is_imported(tmp_path):
-    (tmp_path / "mem0.json").write_text(json.dumps({"results": [{"id": "1", "memory": "Likes tea", "user_id": "ann"}]}))
-    (command,) = read_programs("coming-from.md", "sh")
-    assert main(shlex.split(command)[1:]) == 0
-    with Memory("./memory") as memory:
-        assert [entry.text for entry in memory.list(user="ann")] == ["Likes tea"]
 
 
 def test_the_test_on_the_page_passes(tmp_path):
@@ -53,11 +35,17 @@ def test_the_web_application_recalls_repeats_and_forgets(monkeypatch):
         names = run_program(*read_programs("web-application.md"))
         (typed,) = read_programs("web-application.md", "sh")
         with testclient.TestClient(names["app"], headers={"X-User": "ann"}) as client:
-            for path, body in re.findall(r"8000(\S+) .* --json '(.*)'", typed):
-                repeats = [client.post(path, json=json.loads(body), headers={"Idempotency-Key": path}) for _ in "ab"]
-            assert "My daughter is called Mia." in repeats[0].json()["recalled"]
+            recalled = []
+            for path, user, body in re.findall(r"8000(\S+) -H 'X-User: (\w+)' \\\n +--json '(.*)'", typed):
+                headers = {"X-User": user, "Idempotency-Key": path}
+                first, _ = (client.post(path, json=json.loads(body), headers=headers) for _ in "ab")
+                recalled.append("My daughter is called Mia." in first.json()["recalled"])
+            assert recalled == [False, True, False]
             assert [message["role"] for message in client.get(path).json()] == ["user", "assistant"]
-            assert client.get(path, headers={"X-User": "bob"}).json() == []
+            assert client.get("/chats/monday", headers={"X-User": "bob"}).json() == []
+            client.post(path, json={"question": "Hello"}, headers={"X-User": "joanna"})
+            assert [text in client.get("/me").text for text in ("called Mia", "joanna")] == [True, False]
             assert [client.delete("/me").status_code for _ in "ab"] == [204, 404]
+            assert "joanna" not in client.get("/me").text + client.delete("/me").text
             client.portal.call(names["memory"].close)
             client.portal.call(names["model"].close)

@@ -38,7 +38,8 @@ def test_every_program_of_the_page_runs(
         "changed Ann is vegetarian. Ann is vegan.",
         "Ann is vegetarian.",
         "['ann', 'bob']",
-        "['ann'] 0",
+        "['ann']",
+        "0",
         "20",
     ]
 

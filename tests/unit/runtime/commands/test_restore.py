@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import shutil
 import sqlite3
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -316,14 +314,3 @@ def test_a_log_keeps_its_identity_through_an_export(run: Run, data: Path) -> Non
     assert run("audit", "import", "export", where=Path("imported")).code == 0
     assert run("erasures", "apply", "list", where=Path("imported")).out.startswith("1 things")
     assert not find_files(Path("imported"), b"asthma")
-
-
-@pytest.mark.parametrize("page", ["backup.md", "erasure.md"])
-def test_the_programs_of_the_guides_print_what_they_say(
-    page: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-    guide = (Path(__file__).parents[4] / "docs" / page).read_text("utf-8")
-    program = "\n".join(re.findall(r"```python\n(.*?)```", guide, re.DOTALL))
-    exec(program, {})  # noqa: S102 -- it is our own
-    assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*\)  # (.*)", program) != []
