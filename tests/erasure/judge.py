@@ -1,7 +1,8 @@
-"""Search a deployment for bytes, without any code of mnemolog: files, Kafka's topics, Redis."""
+"""Search a deployment for bytes and indexed words, without any code of mnemolog: files, Kafka's topics, Redis."""
 
 from collections import Counter
 from contextlib import closing
+from functools import cache
 
 import redis
 from kafka import KafkaConsumer, TopicPartition
@@ -9,10 +10,23 @@ from kafka import KafkaConsumer, TopicPartition
 from tests.support.files import read_files
 
 RECEIPT_PLACES = {"memory.facts": "log", "memory.commands": "commands", "memory.inbox": "inbox"}
+_TERM_FACTOR = 0x9E3779B97F4A7C15
+
+
+def encode_term(word):
+    """Return the bytes that stand for a word of ASCII letters and digits in a block of the search index."""
+    code = sum(letter * _TERM_FACTOR ** (place % 64 + 1) for place, letter in enumerate(word.lower()))
+    return (code * _TERM_FACTOR % 2**64 >> 24).to_bytes(8, "little")
+
+
+@cache
+def list_forms(needle):
+    return (needle, encode_term(needle)) if needle.isalnum() else (needle,)
 
 
 def count(needles, raw):
-    return sum(needle in raw for needle in needles)
+    """Count the needles that are there as they are or, if they are words, as terms."""
+    return sum(any(form in raw for form in list_forms(needle)) for needle in needles)
 
 
 def search_files(folder, needles):
@@ -48,4 +62,4 @@ def check_receipt(receipt, found):
         there = {at[1]: amount for at, amount in found.items() if at[0] == topic}
         assert receipt["left"].get(place, 0) >= sum(there.values()), (topic, there, receipt["left"])
         assert there.keys() <= set(partitions.get(place, ())), (topic, there, partitions)
-    assert "redis" not in found or receipt["left"]["views"]
+    assert "redis" not in found or receipt["left"]["views"], "the receipt denies what Redis has"

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import sqlite3
 import subprocess
 import sys
 import uuid
@@ -10,6 +11,7 @@ from contextlib import closing, contextmanager
 from unittest.mock import patch
 
 import httpx
+import redis
 from kafka import KafkaProducer
 
 from mnemolog import Memory
@@ -107,6 +109,20 @@ class FolderSite:
     def search(self, needles):
         return judge.search_files(self.data, needles)
 
+    def read_blocks(self):
+        with closing(sqlite3.connect(self.data / "mnemolog.db")) as database:
+            return [value for (value,) in database.execute("SELECT value FROM view_blocks")]
+
+    @contextmanager
+    def leave_block(self, block):
+        """Store a block that no erasure knows of."""
+        with closing(sqlite3.connect(self.data / "mnemolog.db", isolation_level=None)) as database:
+            database.execute("INSERT INTO view_blocks VALUES (-1, 'words', 0, 0, 0, ?)", [block])
+            try:
+                yield
+            finally:
+                database.execute('DELETE FROM view_blocks WHERE "index" = -1')
+
     def check_gone(self, erasure, needles):
         assert self.search(needles) == {}
         assert self.prove(erasure)["remains"] == []
@@ -197,6 +213,20 @@ class KafkaSite(ServerSite):
     def search(self, needles):
         stores = judge.search_redis(self.redis.url, needles) + judge.search_files(self.redis.folder, needles)
         return stores + judge.search_topics(self.cluster.servers, self.cluster.prefix, needles)
+
+    def read_blocks(self):
+        with redis.Redis.from_url(self.redis.url) as client:
+            hashes = [client.hgetall(key) for key in client.scan_iter(_type="hash")]
+        return [value for fields in hashes for field, value in fields.items() if field.endswith(b" words")]
+
+    @contextmanager
+    def leave_block(self, block):
+        with redis.Redis.from_url(self.redis.url) as client:
+            client.hset("left behind", "0 0 0 words", block)
+            try:
+                yield
+            finally:
+                client.delete("left behind")
 
     def check_gone(self, erasure, needles):
         """The topics keep it for hours, which the receipt must say."""

@@ -70,6 +70,10 @@ class Person:
             self.message_vector = np.asarray(vector, "<f2").tobytes()
             self.all.append(self.message_vector)
             memory.conversation(self.secret, user=self.name).delete()
+            chat = memory.conversation("chat", user=self.name)
+            chat.add_many([{"role": "user", "text": f"Day {number}"} for number in range(70)])
+            chat.add("user", "Now there are enough for a block.")
+            assert memory.search_messages("day", user=self.name)
             with pytest.raises(Conflict):
                 memory.add(f"{self.secret} refused", user=self.name, key="note", expected=7)
             assert memory.search(f"{self.secret} asked", user=self.name)
@@ -166,6 +170,18 @@ def test_guarantee_7_a_tenant_goes_but_for_who_is_held(site, entry):
     assert (answer["reason"], answer["held"]) == ("hold", [held.name])
     assert (len(held.read()), other.read()) == (4, [])
     site.hold(held.name, held=False)
+
+
+@pytest.mark.parametrize("site", ["folder", "kafka"], indirect=True)
+def test_guarantee_7_the_judge_finds_an_erased_word_in_a_block_that_is_left_behind(site):
+    ann = Person(site)
+    (block,) = until(lambda: [block for block in site.read_blocks() if judge.count(ann.texts, block)])
+    assert ann.secret.encode() not in block, "a block has the word only as a number"
+    erasure = site.forget("client", ann.name, "key")["id"]
+    site.check_gone(erasure, ann.texts)
+    receipt = site.prove(erasure)
+    with site.leave_block(block), pytest.raises(AssertionError, match=r"mnemolog\.db|Redis"):
+        judge.check_receipt(receipt, site.search(ann.texts))
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from mnemolog import AsyncMemory, Memory
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.projections.words.terms import TEXT_BITS, terms
+from tests.erasure.judge import encode_term
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
@@ -78,7 +78,7 @@ def test_the_import_names_the_command_that_indexes(folder, tmp_path, capsys):
 @pytest.mark.parametrize("erased", ["message", "conversation", "memory", "person"])
 def test_guarantee_7_no_block_keeps_an_erased_word(folder, erased):
     word = "kookaburra" if erased == "memory" else "zebrafinch"
-    term = (terms([word], whole=True) >> TEXT_BITS).tobytes()
+    term = encode_term(word.encode())
     with Memory(folder) as memory:
         entry = memory.add("Saw a kookaburra", user="ann")
         for number in range(65):
