@@ -1,6 +1,6 @@
 """`make bench`: measure this machine, print and store the figures, and update the tables of `docs/speed.md`.
 
-        python -m bench [PART…] [--large] [--sizes N…] [--note TEXT]
+        python -m bench [PART…] [--large] [--sizes N…] [--locomo FILE] [--release COMMIT] [--note TEXT]
 
 Compare ratios, not absolute figures: machines differ, and other programs use them, too. Each figure has a reference
 that was measured in the same run. Parts that are not measured keep their earlier figures and machine.
@@ -38,6 +38,8 @@ from bench.relevance.measure import relevance
 from bench.rounds import CLOCKS
 from bench.search import search
 from bench.systems import HITS
+from bench.turns.measure import GROUPS, RELEASE, compare_turns
+from bench.turns.table import format_turns
 from mnemolog.runtime.process import setup
 from tests.support import redis_servers
 
@@ -80,14 +82,19 @@ def main() -> int:
         "parts",
         nargs="*",
         metavar="PART",
-        help=f"which: peers, {', '.join(PARTS)} (default: all but peers, qdrant and the large ones)",
+        help=f"which: turns, peers, {', '.join(PARTS)} (default: all but turns, peers, qdrant and the large ones)",
     )
     parser.add_argument("--large", action="store_true", help="with a million facts, too")
     parser.add_argument("--sizes", nargs="+", type=int, default=SIZES, metavar="N", help="memories, for peers")
+    parser.add_argument("--locomo", type=Path, metavar="FILE", help="LoCoMo's locomo10.json, for turns")
+    parser.add_argument("--release", default=RELEASE, help="the commit or folder that turns are compared with")
+    parser.add_argument("--only", choices=GROUPS, help="one table of turns, which is printed but not stored")
     parser.add_argument("--note", help="what else readers should know of this machine or its servers")
     options = parser.parse_args()
-    if unknown := set(options.parts) - {"peers", *PARTS}:
-        parser.error(f"there is no part named {', '.join(sorted(unknown))}; there are peers, {', '.join(PARTS)}")
+    if unknown := set(options.parts) - {"turns", "peers", *PARTS}:
+        parser.error(f"there is no part named {', '.join(sorted(unknown))}; there are turns, peers, {', '.join(PARTS)}")
+    if "turns" in options.parts and not (options.locomo and options.locomo.is_file()):
+        parser.error("turns needs --locomo with the file data/locomo10.json of github.com/snap-research/locomo")
     if min(options.sizes) < HITS:
         parser.error(f"--sizes: a search needs at least {HITS} memories")
     setup.set_up()
@@ -96,15 +103,23 @@ def main() -> int:
     for part in options.parts or [part for part in PARTS if part in usual]:
         if part == "peers":
             runs |= {f"peers-{size}": partial(compare_peers, size) for size in options.sizes}
+        elif part == "turns":
+            groups = [options.only] if options.only else GROUPS
+            runs[part] = partial(compare_turns, options.locomo, options.release, groups)
         else:
             runs[part] = PARTS[part]
     for part, measure in runs.items():
         here = machine() | ({"note": options.note} if options.note else {})
         with tempfile.TemporaryDirectory(prefix="mnemolog-bench-") as folder, _environment():
             figures = measure(Path(folder) / part)
-        result = {"machine": here, "figures": dict(figures)}
-        _keep(part, result)
-        if part in PARTS:
+        result: dict[str, Any] = {"machine": here, "figures": dict(figures)}
+        if part == "turns":
+            result["release"] = release = Path(options.release).name
+        if part != "turns" or not options.only:
+            _keep(part, result)
+        if part == "turns":
+            sys.stdout.write(format_turns(dict(figures), release))
+        elif part in PARTS:
             sys.stdout.write(f"{part}\n" + "".join(f"  {name:<62} {value:,}\n" for name, value in figures.items()))
         else:
             sys.stdout.writelines(f"{page.format_peers({part: result}, clock)}\n" for clock in CLOCKS)

@@ -116,9 +116,9 @@ def measure_at_size(stack: Stack, messages: int, starved: float) -> None:
     run("topics", "create")
     with ExitStack() as exits:
         workers = [exits.enter_context(stack.worker("all", f"worker-{n}")) for n in range(2)]
-        _wait(lambda: all(map(_has_share, workers)))
+        wait_until(lambda: all(map(_has_share, workers)))
         gateway = exits.enter_context(stack.gateway("gateway"))
-        large, small = (exits.enter_context(_connect(gateway, tenant)) for tenant in ("large", "small"))
+        large, small = (exits.enter_context(connect(gateway, tenant)) for tenant in ("large", "small"))
         memory = _add_memory(large, "regular")
         empty = _measure_forget(stack, small, "first")
 
@@ -127,7 +127,7 @@ def measure_at_size(stack: Stack, messages: int, starved: float) -> None:
             publishing = pool.submit(_publish, stack.broker.servers, messages)
             _starve(workers, starved)
             publishing.result()
-        _wait(lambda: _count_messages(large) == messages)
+        wait_until(lambda: _count_messages(large) == messages)
         shares, fenced = stack.count_in_logs("works on partitions") - shares, stack.count_in_logs("fenced;")
         peak = max(_read_proc(worker.pid, "status", "VmHWM") for worker in workers) // 1_024
         found = f"{shares} rebalances, {fenced} fencings, at most {peak} MiB a worker"
@@ -135,7 +135,7 @@ def measure_at_size(stack: Stack, messages: int, starved: float) -> None:
         each = (stack.redis.info()["used_memory"] - used) // messages
         stack.report("Redis for a message of 100 characters", f"{each} bytes", met=each <= _REDIS_BYTES)
 
-        _wait(lambda: _is_indexed(large))
+        wait_until(lambda: _is_indexed(large))
         full = _measure_forget(stack, small, "second")
         met = full.scans <= empty.scans and full.kafka_bytes <= empty.kafka_bytes + _SMALL_READ
         stack.report("forget of one memory in a small tenant", f"{full}; in an empty deployment {empty}", met=met)
@@ -152,9 +152,9 @@ def measure_partitions(stack: Stack) -> None:
             _configure(partitions=partitions, topic_prefix=f"p{partitions}.", qdrant="")
             run("topics", "create")
             with stack.worker("all", f"p{partitions}") as worker:
-                _wait(partial(_has_share, worker))
+                wait_until(partial(_has_share, worker))
                 _configure(qdrant=f"http://127.0.0.1:{no_qdrant.getsockname()[1]}")
-                http = exits.enter_context(_connect(exits.enter_context(stack.gateway(f"g{partitions}")), "small"))
+                http = exits.enter_context(connect(exits.enter_context(stack.gateway(f"g{partitions}")), "small"))
                 memory = _add_memory(http, "ann")
             scripts.append(stack.measure(partial(http.get, f"/memories/{memory}"), _GETS).scripts)
     found = f"{scripts[1]} with 64 partitions, {scripts[0]} with {_PARTITIONS}"
@@ -193,7 +193,7 @@ def _measure_rollout(stack: Stack, http: httpx.Client) -> None:
         writers = pool.map(write, users.values())
         try:
             with stack.worker("sequencer", "newcomer") as newcomer:
-                _wait(lambda: _has_share(newcomer))
+                wait_until(lambda: _has_share(newcomer))
             time.sleep(2)
         finally:
             done.set()
@@ -252,7 +252,8 @@ def _count_messages(http: httpx.Client) -> int | None:
     return count
 
 
-def _connect(gateway: ServerProcess, tenant: str) -> httpx.Client:
+def connect(gateway: ServerProcess, tenant: str) -> httpx.Client:
+    """Return a client with all roles of a tenant."""
     roles = [word for role in ("program", "auditor", "admin", "eraser") for word in ("--role", role)]
     token = run_json("tokens", "create", "--tenant", tenant, *roles)["token"]
     return httpx.Client(
@@ -272,7 +273,8 @@ def _read_proc(pid: int | None, file: str, name: str) -> int:
     return int(Path(f"/proc/{pid}/{file}").read_text("ascii").partition(f"{name}:")[2].split()[0])
 
 
-def _wait(condition: Callable[[], bool]) -> None:
+def wait_until(condition: Callable[[], bool]) -> None:
+    """Return when a condition holds."""
     while not condition():
         time.sleep(1)
 

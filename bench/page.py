@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from bench.systems import OURS
+from bench.tables import format_number, format_table
+from bench.turns.table import format_turns
 
 PAGE = Path(__file__).parent.with_name("docs") / "speed.md"
 _WORK = {
@@ -34,7 +36,16 @@ _SERVERS = (
 def update_tables(page: str, results: Mapping[str, Any]) -> str:
     """Return the page with new tables between its marks."""
     tables = {"peers": format_peers(results, "cpu"), "servers": _format_servers(results)}
+    if turns := results.get("turns"):
+        tables["turns"] = f"{format_turns(turns['figures'], turns['release'])}\n{_describe_machine(turns['machine'])}"
     return re.sub(r"(?s)(<!-- (\w+) -->).*?(<!-- end -->)", lambda at: f"{at[1]}\n\n{tables[at[2]]}\n{at[3]}", page)
+
+
+def _describe_machine(machine: Mapping[str, Any]) -> str:
+    return (
+        f"Measured on {machine['day']} with Python {machine['python']} on {machine['cores']} cores"
+        f" ({machine['processor']}). The load at the start was {machine['load at the start']}.\n"
+    )
 
 
 def format_peers(results: Mapping[str, Any], clock: str) -> str:
@@ -49,28 +60,19 @@ def format_peers(results: Mapping[str, Any], clock: str) -> str:
     for work, title in _WORK.items():
         costs = [case[work] for case in cases.values()]
         unit = "CPU ms" if clock == "cpu" else "ms"
-        rows.append([f"**{title}**, {unit}", *(_format_number(cost[OURS][clock]) for cost in costs)])
+        rows.append([f"**{title}**, {unit}", *(format_number(cost[OURS][clock]) for cost in costs)])
         for peer in dict.fromkeys(name for cost in costs for name in cost if name != OURS):
-            ratios = [_format_number(cost[peer][f"{clock} ratio"]) if peer in cost else "" for cost in costs]
+            ratios = [format_number(cost[peer][f"{clock} ratio"]) if peer in cost else "" for cost in costs]
             rows.append([f"times as fast as {peer}", *ratios])
     for work, title in _SPACE.items():
         cells = [f"{case[work][OURS]['MiB']:.0f} ({case[work]['chromadb']['MiB']:.0f})" for case in cases.values()]
         rows.append([f"**{title}**, MiB (chromadb)", *cells])
-    return _format_table(["Memories / people", *cases], rows)
+    return format_table(["Memories / people", *cases], rows)
 
 
 def _format_servers(results: Mapping[str, Any]) -> str:
     rows = [
-        [title, _format_number(results[part]["figures"][name]), f"`{part}`", results[part]["machine"]["day"]]
+        [title, format_number(results[part]["figures"][name]), f"`{part}`", results[part]["machine"]["day"]]
         for part, title, name in _SERVERS
     ]
-    return _format_table(["What", "Figure", "Part", "Measured"], rows)
-
-
-def _format_number(value: float) -> str:
-    """Return two significant digits: more would be noise."""
-    return f"{float(f'{value:.2g}'):,g}"
-
-
-def _format_table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    return "".join(f"| {' | '.join(row)} |\n" for row in (head, ["---", *["--:"] * (len(head) - 1)], *rows))
+    return format_table(["What", "Figure", "Part", "Measured"], rows)

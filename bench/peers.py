@@ -15,7 +15,8 @@ from pathlib import Path
 from bench.rounds import Figures
 
 _ROOT = Path(__file__).resolve().parents[1]
-PACKAGES = ("chromadb==1.5.9", "mem0ai==2.2.1", "openai-agents==0.28.0")
+CHROMADB = "chromadb==1.5.9"
+PACKAGES = (CHROMADB, "mem0ai==2.2.1", "openai-agents==0.28.0")
 SIZES = (1_000, 10_000, 100_000)
 
 

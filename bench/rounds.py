@@ -25,14 +25,14 @@ def time_work(work: Callable[[int], object], items: int, round_: int) -> Cost:
     return {"cpu": (time.process_time() - cpu) * 1e3 / items, "wall": wall * 1e3 / items}
 
 
-def run_rounds(turns: Mapping[str, Callable[[int], Cost]], count: int) -> dict[str, Cost]:
-    """Return each system's median cost in `count` rounds after a first one, and the peers' median ratios."""
+def run_rounds(turns: Mapping[str, Callable[[int], Cost]], count: int, reference: str = OURS) -> dict[str, Cost]:
+    """Return each system's median cost in `count` rounds after a first one, and its median ratios to `reference`."""
     names, rounds = list(turns), []
     for round_ in range(count + 1):
         first = round_ % len(names)
         costs = {name: turns[name](round_) for name in names[first:] + names[:first]}
-        for name in costs.keys() - {OURS}:
-            costs[name] |= {f"{clock} ratio": costs[name][clock] / costs[OURS][clock] for clock in CLOCKS}
+        for name in costs.keys() - {reference}:
+            costs[name] |= {f"{unit} ratio": costs[name][unit] / own for unit, own in costs[reference].items() if own}
         rounds.append(costs)
     return {
         name: {unit: round(median(costs[name][unit] for costs in rounds[1:]), 2) for unit in rounds[0][name]}

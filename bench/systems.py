@@ -9,7 +9,7 @@ import os
 import sys
 import time
 import uuid
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -67,7 +67,16 @@ class ChromaPeer:
 
         self._client = chromadb.PersistentClient(str(folder), chromadb.Settings(anonymized_telemetry=False))
         self._memories = self._client.get_or_create_collection("memories", embedding_function=None)
-        self._embedder, self._filtered = embedder, filtered
+        self._embedder = embedder
+        self._embed_queries: Callable[[list[str]], Any] = embedder.embed
+        self._filtered = filtered
+
+    def use_own_embedder(self, models: Path) -> None:
+        """Embed queries with chromadb's default function, which finds its model in `models` and downloads none."""
+        from chromadb.utils.embedding_functions import DefaultEmbeddingFunction, ONNXMiniLM_L6_V2
+
+        ONNXMiniLM_L6_V2.DOWNLOAD_PATH = models
+        self._embed_queries = DefaultEmbeddingFunction()
 
     def insert(self, users: Sequence[str], texts: Sequence[str], vectors: Any) -> None:
         """Store texts whose vectors are known."""
@@ -84,7 +93,7 @@ class ChromaPeer:
     def search(self, query: str, user: str, *, filtered: bool = False) -> Sequence[str]:
         """Return the first ten texts."""
         where = {"user": user} if filtered or self._filtered else None
-        return list(self._memories.query(self._embedder.embed([query]), n_results=HITS, where=where)["documents"][0])
+        return list(self._memories.query(self._embed_queries([query]), n_results=HITS, where=where)["documents"][0])
 
     def close(self) -> None:
         """Close the folder."""
