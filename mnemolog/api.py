@@ -330,6 +330,21 @@ ROUTES: Mapping[str, Route] = {
         "Count what erasing a person would take; name similar users",
         errors=(404,),
     ),
+    "imports.apply": Route(
+        "POST",
+        "/people/{user}/import",
+        "people_import",
+        "Store what is new in a person's export, or in the next part of one; it may be repeated",
+        errors=(409,),
+        example={
+            "export": {
+                "user": "ann",
+                "memories": [
+                    {"id": "1", "agent": "assistant", "content": "Ann is vegan.", "created": "2026-11-18T12:00:00Z"}
+                ],
+            }
+        },
+    ),
     "people.hold": Route(
         "PUT",
         "/people/{user}/hold",

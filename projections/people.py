@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 from mnemolog.domain.aggregates.access import belongs_to_user
@@ -21,20 +22,23 @@ from mnemolog.domain.ports.people import (
     PersonListed,
     SpaceOf,
 )
-from mnemolog.domain.ports.queries import Filter
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, get_version, list_pieces
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import partition_of, slot_in
-from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.schema import Json, nonempty
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.owner_paging import Source, find_agents, gather, merge_pages
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.views import keys
 
 _PAGE_ROWS = 500
+_ALL_ROWS = 1 << 30
 _COUNTED = ("memories", "retired", "messages", "spaces", "sessions")
 _INSIDE = {"ordinal", "source", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
-_INSIDE |= {"moved", "original", "kept", "piece", "seen_by", "partly", "unread", "learn", "learner", "undo"}
+_INSIDE |= {"moved", "original", "kept", "piece", "seen_by", "partly", "unread", "learn", "learner"}
 """Fields left out of a person's copy: internal ones, and the person's own name."""
+_ORDER_OF_STORING = itemgetter("created", "ordinal")
+"""Memories that were learned together have the same time, and their order decides which replaces which."""
 _ELSEWHERE = {"known", "said"}
 """The times of imported memories and messages in the other system."""
 
@@ -120,8 +124,8 @@ class StorePeople:
         return {
             "user": user,
             **({"hold": _export_row(person.hold._asdict())} if person.hold else {}),
-            "memories": [_export_row(row) for row in memories],
-            "messages": [_export_row(row) for row in messages],
+            "memories": [_export_memory(row) for row in sorted(memories, key=_ORDER_OF_STORING)],
+            "messages": [_export_message(row) for row in sorted(messages, key=_ORDER_OF_STORING)],
             "spaces": [_export_row(space) for space in spaces],
             "sessions": [
                 *[await self._export_session(tenant, session) for session in inside],
@@ -147,7 +151,11 @@ class StorePeople:
         events = await self._store.page(
             self._find_partition(session["id"]), keys.index("events", tenant, session["id"])
         )
-        return _export_row(session) | {"events": [_export_row(event) for _, _, event in events]}
+        row = _export_row(session)
+        if "extraction_due" in session:
+            due = await self._queries.extractions(tenant, session["space"], 0, _ALL_ROWS)
+            row["extraction"] = "due" if any(other["id"] == session["id"] for other in due.items) else "done"
+        return row | {"events": [_export_row(event) for _, _, event in events]}
 
     async def _count_people(self, tenant: str, after: str, limit: int, prefix: str) -> Sequence[PersonListed]:
         """Return the next people with the sizes of their indexes, which include hidden rows."""
@@ -222,6 +230,19 @@ class StorePeople:
 
     def _find_partition(self, identifier: str) -> int:
         return partition_of(slot_in(identifier), self._partitions)
+
+
+def _export_memory(row: MemoryRow) -> Json:
+    version = get_version(row)
+    return _export_row(row) | ({"version": version} if version > 1 else {})
+
+
+def _export_message(row: MessageRow) -> Json:
+    """`read` tells which memories go with the message, and that no model needs to read it again."""
+    if "piece" not in row:
+        return _export_row(row)
+    flags = {name: row.get(name) for name in ("piece", "partly", "unread")}
+    return _export_row(row) | {"read": nonempty(**flags, seen_by=list_pieces(row))}
 
 
 def _export_row(row: Any) -> Json:

@@ -80,7 +80,11 @@ def _describe_report(report: ImportReport, *, dry_run: bool) -> Iterator[str]:
         yield f"{chats} with {_count(report.messages, 'message', 'messages')}: {report.new_messages} {added}"
     if report.memories:
         yield f"{_count(report.memories, 'memory', 'memories')}: {report.new_memories} {added}"
+    if report.sessions:
+        sessions = _count(report.sessions, "session", "sessions")
+        yield f"{sessions} with {_count(report.events, 'event', 'events')}: {report.new_events} {added}"
     remarks = {
+        f"memory spaces {added}": report.new_spaces,
         "changed here, and kept as they are": report.kept,
         "without a time, so dated today": report.undated,
         "no longer in the export, so retired": report.retired,

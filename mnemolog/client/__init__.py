@@ -54,6 +54,7 @@ from mnemolog.client.models import (
     SpokenIn,
     Version,
 )
+from mnemolog.client.person_import import Imported
 from mnemolog.client.recall import Context, ContextItem, GivenItem, GivenItems, MessageHit, MessageHits
 from mnemolog.client.retention import RetentionPolicy, RetentionPreview
 from mnemolog.client.synchronous import Conversation, Memory
@@ -84,6 +85,7 @@ __all__ = [
     "GivenItems",
     "Hit",
     "Hits",
+    "Imported",
     "Invalid",
     "Learned",
     "LearningEstimate",

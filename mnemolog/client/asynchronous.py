@@ -14,12 +14,13 @@ from itertools import count
 from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
-from mnemolog.client import corrections, learning, personal_data, recall, requests, turns
+from mnemolog.client import corrections, learning, person_import, personal_data, recall, requests, turns
 from mnemolog.client.corrections import AsyncApplier, AsyncErasurePlan, AsyncUndoPlan
 from mnemolog.client.errors import TooLarge
 from mnemolog.client.indexing import PAUSE_SECONDS, IndexWait, OnIndexed
 from mnemolog.client.learning import Learned, LearningEstimate, Origin
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
+from mnemolog.client.person_import import Imported
 from mnemolog.client.recall import Context, GivenItems, MessageHits, Sources
 from mnemolog.client.requests import ClientRequest, Name
 from mnemolog.client.retention import Days, RetentionPolicy, RetentionPreview, get_policy, preview_policy, set_policy
@@ -355,9 +356,27 @@ class AsyncMemory:
     async def export(self, *, user: Name) -> dict[str, Any]:
         """Return all data about a person, of all agents and with earlier versions, as a dict for `json.dump`.
 
-        `mnemolog import` reads such a file. Raises NotFound if there is no data.
+        `import_person` and `mnemolog import` read it back. Raises NotFound if there is no data.
         """
         return await self.send(personal_data.export(user))
+
+    async def import_person(
+        self,
+        export: Mapping[str, Any],
+        *,
+        user: Name | None = None,
+        agent: Name | None = None,
+        dry_run: bool = False,
+    ) -> Imported:
+        """Store what is new in a person's `export`, and return how much that was. The call is safe to repeat.
+
+        `user` gives the person another name, and `agent` gets the data of all agents. With `dry_run`, it only counts.
+        Raises Invalid if the export is damaged. What else had to be left out is named in `Imported.problems`.
+        """
+        total = Imported()
+        for request in person_import.list_requests(export, total, user, agent, dry_run=dry_run):
+            await self.send(request)
+        return total
 
     async def forget(self, *, user: Name, idempotency_key: str | None = None, receipt: bool = False) -> Forgotten:
         """Erase all data about a person, with every agent: memories, conversations, sessions and credentials.

@@ -9,6 +9,7 @@ from __future__ import annotations
 from mnemolog.domain.aggregates import (
     access,
     budget,
+    importing,
     learning,
     maintenance,
     memory,
@@ -19,6 +20,7 @@ from mnemolog.domain.aggregates import (
     session,
     session_commands,
     space,
+    space_importing,
     strategy,
     undo,
 )
@@ -50,6 +52,8 @@ COMMANDS: dict[str, type[Command]] = {
         message.DeleteMessage,
         learning.Learn,
         undo.Undo,
+        importing.ImportRecords,
+        space_importing.ImportSpace,
         policy.SetRetention,
         budget.SpendTokens,
         access.CreateClient,

@@ -11,6 +11,7 @@ from typing import Any
 from mnemolog.domain.aggregates import (
     access,
     budget,
+    importing,
     learning,
     maintenance,
     memory,
@@ -21,6 +22,7 @@ from mnemolog.domain.aggregates import (
     session,
     session_commands,
     space,
+    space_importing,
     undo,
 )
 from mnemolog.domain.aggregates.state import Acceptance, Decision, DecisionContext, Draft, StateReader, StreamHead
@@ -94,6 +96,8 @@ _DECIDERS: dict[type[Command], Callable[[StateReader, DecisionContext, Any], Dec
     message.DeleteMessage: message_erasure.delete,
     learning.Learn: learning.learn,
     undo.Undo: undo.undo,
+    importing.ImportRecords: importing.import_records,
+    space_importing.ImportSpace: space_importing.import_space,
     policy.SetRetention: policy.set_retention,
     budget.SpendTokens: budget.spend,
     access.CreateClient: access.create_client,

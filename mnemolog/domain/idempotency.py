@@ -14,10 +14,12 @@ import hmac
 from collections.abc import Sequence
 
 from mnemolog.domain.aggregates import access, budget, memory, message, person, policy, session_commands, space
+from mnemolog.domain.aggregates.importing import ImportRecords
 from mnemolog.domain.aggregates.learning import Learn
 from mnemolog.domain.aggregates.maintenance import CompleteExtraction
 from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireMemory
 from mnemolog.domain.aggregates.session import SessionDeleted, SessionErased, entry
+from mnemolog.domain.aggregates.space_importing import ImportSpace
 from mnemolog.domain.aggregates.state import (
     Acceptance,
     Answered,
@@ -106,7 +108,7 @@ def same_target(reader: StateReader, acceptance: Acceptance, tenant: str, comman
     match command:
         case Learn():
             return acceptance.facts[-1].subject == message.entry(command.target.messages[-1])
-        case Undo():
+        case Undo() | ImportRecords() | ImportSpace():
             return True  # its parts name what they change
         case message.DeleteConversation() if kind_of(acceptance.facts[0].stream) == "memory":
             # It erased only learned memories, and nothing says from which conversation they were.

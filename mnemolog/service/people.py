@@ -10,12 +10,13 @@ from typing import Any, NamedTuple
 
 from mnemolog.domain.aggregates.access import RIGHTS
 from mnemolog.domain.aggregates.person import Extent, is_held
+from mnemolog.domain.export_format import format_history
 from mnemolog.domain.person_copy import add_earlier_versions, changeable
 from mnemolog.domain.ports.people import KnownPerson
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.outcomes import Reason
-from mnemolog.domain.values.schema import NAME_LIMIT, Json
+from mnemolog.domain.values.schema import NAME_LIMIT, Json, nonempty
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.person_records import before_edge
@@ -86,6 +87,10 @@ class People(UseCases):
             raise _make_unknown_person_error(similar)
         self.ports.record_usage(ctx, "read", 1, invoker=user)
         earlier = await self.ports.audits.read_earlier_values(ctx.tenant, changeable(copy))
+        changed = {row["id"]: row for row in copy["memories"] if "version" in row}
+        histories = await self.ports.audits.read_memories(ctx.tenant, changed) if changed else {}
+        for identifier, facts in histories.items():
+            changed[identifier] |= nonempty(history=format_history(facts[: changed[identifier]["version"]]))
         return PersonCopy(**add_earlier_versions(copy, earlier), similar=similar, compared=compared)
 
     @use_case("program")

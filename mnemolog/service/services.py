@@ -20,6 +20,7 @@ from mnemolog.service.erasure import Erasures
 from mnemolog.service.erasure_plans import ErasurePlans
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.health import Health
+from mnemolog.service.imports import Imports
 from mnemolog.service.learner import Learner
 from mnemolog.service.learning import Learning
 from mnemolog.service.logins import Logins
@@ -48,6 +49,7 @@ class Services:
     turns: Turns
     answers: Answers
     people: People
+    imports: Imports
     erasures: Erasures
     erasure_plans: ErasurePlans
     retention: Retention
@@ -69,6 +71,7 @@ class Services:
         self.turns = Turns(ports)
         self.answers = Answers(ports)
         self.people = People(ports)
+        self.imports = Imports(ports)
         self.erasures = Erasures(ports)
         self.erasure_plans = ErasurePlans(ports)
         self.retention = Retention(ports)

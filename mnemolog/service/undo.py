@@ -77,7 +77,7 @@ class Undos(UseCases):
         """Return the same id for the same request, unless that undo has been reversed since."""
         identifier = proposal_id("undo", tenant, request.of or request.model_dump_json(exclude={"keep_answers"}))
         while not request.of and any(
-            await self.ports.provenance.find_undone(tenant, proposal_id("undo", tenant, identifier))
+            await self.ports.provenance.find_undone(tenant, name_reversal(tenant, identifier))
         ):
             identifier = proposal_id("undo again", identifier)
         return identifier
@@ -119,6 +119,11 @@ class Undos(UseCases):
         if any(end is None or end > self.ports.clock() for end in ends):
             return [f"this writer's {kind} is still valid, so it can write again: mnemolog {kind}s revoke {identifier}"]
         return []
+
+
+def name_reversal(tenant: str, undo_id: str) -> str:
+    """Return the id of the undo that reverses another."""
+    return proposal_id("undo", tenant, undo_id)
 
 
 def _split_commands(things: Sequence[Sequence[Step]]) -> Iterator[tuple[Step, ...]]:

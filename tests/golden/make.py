@@ -23,6 +23,7 @@ from mnemolog.domain.fold import evolve
 from mnemolog.domain.integrity import hash_chain
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.records import CommandRecord, FactRecord, Position
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
@@ -218,6 +219,28 @@ def _learn(told: Telling, owner: dict[str, str]) -> None:
     say(wishes.undo({"message": message, "withdrawn": True}, undone, **owner))
     say(wishes.undo({"message": message, "withdrawn": False}, **owner))
     say(wishes.spend_tokens(321), by="worker/learning")
+    said, taught = (make_id(brief.time, brief.slot, bytes(32), nth) for nth in range(2))
+    origin = {"piece": f"{said}.i", "cites": [said], "model": "small", "lineage": taught}
+    say(
+        wishes.import_records(
+            {"id": said, "fact": {"change": "said", "group": "old", "role": "USER", "content": "I live in Rome"}},
+            {"id": said, "fact": {"change": "read", "piece": origin["piece"]}},
+            {"id": said, "fact": {"change": "withdrawn", "undo": "undo-2"}},
+            {"id": taught, "fact": {"change": "added", "content": "In Rome", "conversation": "old", "learned": origin}},
+            {"id": taught, "fact": {"change": "retired", "why": "undone", "undo": "undo-2"}},
+            **owner,
+        )
+    )
+    space, session = (make_id(brief.time, brief.slot, bytes(32), nth) for nth in range(2, 4))
+    event = {"change": "event", "sequence": 2, "body": {"content": "hello"}, "emitter": {"type": "agent"}}
+    say(
+        wishes.import_space(
+            space,
+            {"id": space, "fact": {"change": "space"}},
+            {"id": session, "fact": {"change": "opened", "participants": ["ann"]}},
+            {"id": session, "fact": event},
+        )
+    )
 
 
 def golden() -> dict[Path, str]:

@@ -22,6 +22,7 @@ from mnemolog.domain.aggregates.access import (
     TokenTarget,
 )
 from mnemolog.domain.aggregates.budget import SpendTokens
+from mnemolog.domain.aggregates.importing import ImportRecords
 from mnemolog.domain.aggregates.learning import Learn
 from mnemolog.domain.aggregates.maintenance import (
     CompleteExtraction,
@@ -83,6 +84,7 @@ from mnemolog.domain.aggregates.session_commands import (
     VersionedSession,
 )
 from mnemolog.domain.aggregates.space import ByUser, CreateSpace, DeleteSpace, NewSpace, SpaceChange, UpdateSpace
+from mnemolog.domain.aggregates.space_importing import ImportSpace
 from mnemolog.domain.aggregates.undo import Undo
 from mnemolog.domain.erasure.owner import EraseOwner
 from mnemolog.domain.erasure.ranges import Erase, EraseRange, EraseTarget, ThingTarget
@@ -155,6 +157,14 @@ def add_message(
     """Add a message of the user's."""
     part = NewMessage(**{"role": "USER", "content": content, **fields})
     return AddMessage(target=Conversation(agent=agent, invoker=invoker, group=group), parts=(part,))
+
+
+def import_records(*steps: dict[str, Any], agent: str = "bot", invoker: str = "ann") -> ImportRecords:
+    return ImportRecords.model_validate({"target": {"agent": agent, "invoker": invoker}, "parts": steps})
+
+
+def import_space(space: str, *steps: dict[str, Any], user: str = "ann") -> ImportSpace:
+    return ImportSpace.model_validate({"target": {"space": space, "user": user}, "parts": steps})
 
 
 def add_messages(*contents: str, agent: str = "bot", invoker: str = "ann", group: str = "chat") -> AddMessages:

@@ -15,9 +15,10 @@ from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryUpdated
 from mnemolog.domain.aggregates.session import EventAppended, EventUpdated, SessionCreated, SessionUpdated
 from mnemolog.domain.aggregates.space import SpaceCreated, SpaceUpdated
 from mnemolog.domain.codec import decode_fact
+from mnemolog.domain.export_format import dump_payload
 from mnemolog.domain.ports.audit import Earlier
 from mnemolog.domain.values.records import FactRecord
-from mnemolog.domain.values.schema import Json, dump_given
+from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.streams import fact_key, own_id
 from mnemolog.domain.values.times import to_text
 
@@ -59,7 +60,7 @@ def _find_replaced_values(
         if not isinstance(fact.payload, _WRITTEN) or fact_key(fact.stream, fact.version) in hidden:
             continue
         key = (own_id(fact.stream), fact.subject)
-        said = dump_given(fact.payload)
+        said = dump_payload(fact)
         before = known[key]
         changed = {name: before[name] for name in said.keys() & before.keys() - _COUNTED if before[name] != said[name]}
         before.update(said)

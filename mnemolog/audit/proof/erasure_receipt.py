@@ -31,6 +31,7 @@ from typing import Any, NamedTuple
 
 from mnemolog.audit import verifier
 from mnemolog.audit.log_reader import Facts, pages, read_until_explained
+from mnemolog.domain.aggregates.importing import ImportRecords
 from mnemolog.domain.aggregates.learning import Learn
 from mnemolog.domain.aggregates.memory import MemoryDeleted, MemoryErased
 from mnemolog.domain.aggregates.message import NewMessage, message_of
@@ -38,6 +39,7 @@ from mnemolog.domain.aggregates.person import ClosePerson
 from mnemolog.domain.aggregates.readings import get_first_message
 from mnemolog.domain.aggregates.session import entry
 from mnemolog.domain.aggregates.session_commands import EventChange, NewEvent
+from mnemolog.domain.aggregates.space_importing import EventVersion, ImportSpace
 from mnemolog.domain.aggregates.undo import SetText, Undo
 from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.codec import decode_command, decode_fact
@@ -229,6 +231,12 @@ def _classify_command(record: CommandRecord, things: set[str], scan: Scan) -> tu
         case Undo(parts=steps):
             about = any(isinstance(step, SetText) and step.memory in things for step in steps)
             return about, about
+        case ImportRecords(parts=records):
+            about = any(step.id in things for step in records)
+            return about, about
+        case ImportSpace(parts=changes):
+            about = any(step.id in things and _may_concern(step.fact, scan) for step in changes)
+            return about, about
         case _:
             pass
     made = any(is_made_by(thing, said.secret) for thing in things)
@@ -241,6 +249,8 @@ def _may_concern(part: Part, scan: Scan) -> bool:
     """Return whether a part of a command may concern what the receipt covers."""
     if isinstance(part, EventChange):
         return scan.means(entry(part.sequence_id))
+    if isinstance(part, EventVersion):
+        return scan.means(entry(part.sequence))
     return scan.entry is None or isinstance(part, NewEvent | NewMessage)
 
 

@@ -21,10 +21,11 @@ from mnemolog.client.errors import Conflict, Invalid, NotFound
 from mnemolog.client.importer.items import ORIGIN, Chat, ExportedMemory, ExportedMessage, Item, Problem, Skipped
 from mnemolog.client.importer.owners import Owners
 from mnemolog.client.importer.person import ExportedPerson
-from mnemolog.client.importer.person_writer import PersonWriter
 from mnemolog.client.models import Entry, Message
+from mnemolog.client.person_import import Imported
 from mnemolog.client.synchronous import Memory
 from mnemolog.domain.coding_agents import PROJECT_PREFIX, prepare_text
+from mnemolog.domain.export_format import PersonExport
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.masking import mask_secrets
 from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
@@ -38,6 +39,7 @@ RETIRED_BY_IMPORT = "retired_by_import"
 MAX_LISTED = 100
 _BATCH_ITEMS, _BATCH_BYTES = 100, 1 << 19
 _PAGE_MEMORIES = 1_000
+_LISTED_FIELDS = frozenset({"user", "memories", "messages"})
 Row = dict[str, Any]
 
 
@@ -48,6 +50,7 @@ class ImportReport:
     `skipped` had no visible text. `kept` memories differ from the export because they were changed here. `undated`
     items got the time of the import. `expired` memories and `private` conversations are left out at the export's wish.
     `retired` memories are no longer in it. `failed` counts the `problems`; all lists end after `MAX_LISTED` entries.
+    Spaces, sessions and events are those of DataRobot's API, in a person's export of mnemolog.
     """
 
     conversations: int = 0
@@ -66,6 +69,10 @@ class ImportReport:
     private: int = 0
     retired: int = 0
     notices: list[str] = field(default_factory=list)
+    sessions: int = 0
+    events: int = 0
+    new_events: int = 0
+    new_spaces: int = 0
 
     def add_skipped(self, item: Skipped) -> None:
         """Count something that is no message or memory."""
@@ -119,7 +126,7 @@ def import_items(
         else:
             writer.add_memory(replace(item, agent=agent or item.agent or AGENT))
     writer.flush_memories()
-    writer.finish_people()
+    writer.flush_listed(agent)
     writer.retire_stale_notes(unreadable)
     for problem in owners.list_problems():
         report.add_problem(problem)
@@ -139,7 +146,7 @@ class _Writer:
         self._origins: set[tuple[str, str, str]] = set()
         self._superseded: list[Entry] = []
         self._projects: dict[str, dict[str, str]] = {}
-        self._people: dict[str, PersonWriter] = {}
+        self._listed: dict[str, list[PersonExport]] = defaultdict(list)
         self.report = ImportReport()
 
     @property
@@ -149,17 +156,40 @@ class _Writer:
         return self._source
 
     def add_person(self, person: ExportedPerson, agent: str | None) -> None:
-        try:
-            if person.user not in self._people:
-                self._people[person.user] = PersonWriter(
-                    self._memory, person.user, self.report, self._choose_conversation, write=self._write
-                )
-            self._people[person.user].add(person, agent)
-        except Invalid as error:
-            self.report.add_problem(f"user {person.user[:100]!r}: {error}")
+        export = person.export
+        if len(export.memories) == 1 and export.model_fields_set <= _LISTED_FIELDS and not export.messages:
+            self._listed[person.user].append(export)  # A list has one for each memory, and they are sent together.
+        else:
+            self._import_person(export, person.user, agent)
 
-    def finish_people(self) -> None:
-        self.report.notices += [notice for writer in self._people.values() for notice in writer.finish()][:MAX_LISTED]
+    def flush_listed(self, agent: str | None) -> None:
+        for user, exports in self._listed.items():
+            memories = [row for export in exports for row in export.memories]
+            self._import_person(PersonExport(user=user, memories=memories), user, agent)
+
+    def _import_person(self, export: PersonExport, user: str, agent: str | None) -> None:
+        report = self.report
+        events = sum(len(session.events) for session in export.sessions)
+        report.conversations += len({(row.agent, row.group) for row in export.messages})
+        report.messages += len(export.messages)
+        report.memories += len(export.memories)
+        report.sessions += len(export.sessions)
+        report.events += events
+        added = Imported(len(export.memories), len(export.messages), len(export.spaces), len(export.sessions), events)
+        try:
+            if self._memory is not None:
+                document = export.model_dump(exclude_unset=True)
+                added = self._memory.import_person(document, user=user, agent=agent, dry_run=not self._write)
+        except Invalid as error:
+            report.add_problem(f"user {user[:100]!r}: {error}")
+            return
+        report.new_memories += added.memories
+        report.new_messages += added.messages
+        report.new_spaces += added.spaces
+        report.new_events += added.events
+        report.kept += added.kept
+        for problem in added.problems:
+            report.add_problem(problem)
 
     def add_chat(self, chat: Chat, agent: str) -> None:
         self.report.conversations += 1

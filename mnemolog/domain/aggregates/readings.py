@@ -20,6 +20,10 @@ PIECE_LIMIT = 100
 """The most messages of a piece."""
 CONTEXT_LIMIT = 2
 """The most earlier messages that are shown with a piece."""
+IMPORTED = ".i"
+"""Follows the first message's id in the name of an imported piece."""
+_IMPORTED_REACH = 1_000
+"""An import writes each reading beside its message, so those of a piece lie among other facts."""
 _MEMORIES = 1_000
 """More than a piece has."""
 _SPARE_FACTS = 10
@@ -109,7 +113,7 @@ def _unread_others(
 
 def _find_messages(reader: StateReader, group: str, piece: str, version: int) -> list[str]:
     """Return the messages that are read in a piece. One command has written its facts, so they lie around `version`."""
-    reach = PIECE_LIMIT + CONTEXT_LIMIT
+    reach = _IMPORTED_REACH if IMPORTED in piece else PIECE_LIMIT + CONTEXT_LIMIT
     near = reader.written_versions(group, range(max(0, version - reach), version + reach))
     ids = dict.fromkeys(message.message_of(fact.subject) for fact in sorted(near))
     return [identifier for identifier in ids if _get_status(reader, identifier).piece == piece]

@@ -152,7 +152,7 @@ def evolve(reader: StateReader, state: SessionState | None, fact: Fact, delta: D
     state = state or SessionState()
     match fact.payload:
         case SessionCreated() as created:
-            key = _mark_key(reader, created.space, created.deduplication_key)
+            key = mark_key(reader, created.space, created.deduplication_key)
             if key:
                 delta.keys[key] = own_id(fact.stream)
             delta.owned[make_space_mark(reader, created.space), fact.ordinal] = Owned(
@@ -238,7 +238,8 @@ def _evolve_erased(
     )
 
 
-def _mark_key(reader: StateReader, space: str, key: str | None) -> bytes:
+def mark_key(reader: StateReader, space: str, key: str | None) -> bytes:
+    """Return the mark of a session's deduplication key, empty if it has none."""
     return reader.mark("session", space, key) if key is not None else b""
 
 
@@ -250,7 +251,7 @@ def create(reader: StateReader, context: DecisionContext, command: CreateSession
     (new,) = command.parts
     if not readable_space(reader, context, command.target):
         return no_space()
-    key = _mark_key(reader, command.target.space, new.deduplication_key)
+    key = mark_key(reader, command.target.space, new.deduplication_key)
     if key and (existing := reader.key(key)):
         detail = "another session of this space has this deduplication key; use that one or choose another key"
         return Rejected(Reason.KEY_TAKEN, detail, existing)
@@ -296,7 +297,7 @@ def append(reader: StateReader, context: DecisionContext, command: AppendEvents)
     state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
-    if refused := _refuse_foreign_emitter(reader, state, (event.emitter for event in command.parts)):
+    if refused := refuse_foreign_emitter(reader, state, (event.emitter for event in command.parts)):
         return refused
     name = _name_stream(context, command.target)
     tokens = [_count_body_tokens(event.body, context.rules) for event in command.parts]
@@ -315,7 +316,7 @@ def change_events(reader: StateReader, context: DecisionContext, command: Update
     for change in command.parts:
         if refused := _check_changeable(reader.token(name, change.sequence_id), change):
             return refused
-    if refused := _refuse_foreign_emitter(reader, state, (c.emitter for c in command.parts if c.emitter)):
+    if refused := refuse_foreign_emitter(reader, state, (c.emitter for c in command.parts if c.emitter)):
         return refused
     drafts = [_draft_event_update(name, change, i, context.rules) for i, change in enumerate(command.parts)]
     more = 0
@@ -363,7 +364,8 @@ def find_visible_session(
     return found.body
 
 
-def _refuse_foreign_emitter(reader: StateReader, state: SessionState, emitters: Iterable[Emitter]) -> Rejected | None:
+def refuse_foreign_emitter(reader: StateReader, state: SessionState, emitters: Iterable[Emitter]) -> Rejected | None:
+    """Return a rejection if an emitter is a user, but no participant."""
     users = {emitter.id for emitter in emitters if emitter.type == "user"}
     if all(user is not None and reader.mark("participant", user) in state.participants for user in users):
         return None

@@ -102,7 +102,7 @@ def undo(reader: StateReader, context: DecisionContext, command: Undo) -> Decisi
         changed[name] = memory.apply_change(state, payload)
         drafts.append(Draft(name, step.memory, payload, part=nth))
     for name in changed:
-        if holder := _find_rival(reader, context, changed, name):
+        if holder := find_rival(reader, context, changed, name):
             return key_taken(holder)
     return [*drafts, *lineage.settle_lineages(reader, changed), *_unread_others(reader, context, drafts)]
 
@@ -143,9 +143,7 @@ def _find_group(reader: StateReader, context: DecisionContext, owner: bytes, ste
     return name if owned and status.withdrawn != step.withdrawn else None
 
 
-def _find_rival(
-    reader: StateReader, context: DecisionContext, changed: dict[str, MemoryState], name: str
-) -> str | None:
+def find_rival(reader: StateReader, context: DecisionContext, changed: dict[str, MemoryState], name: str) -> str | None:
     """Return another memory that would be current under the same key."""
     key = changed[name].key
     if not key or not changed[name].is_current(context.now):

@@ -1,20 +1,26 @@
 """Counting, walking, `given`, a person's export with its import, and receipts."""
 
 import asyncio
+import io
 import json
 import subprocess
 import sys
-from itertools import count
+from contextlib import redirect_stdout, suppress
+from itertools import count, groupby
+from pathlib import Path
 
 import pytest
 
 from mnemolog import AsyncMemory, Memory
 from mnemolog.audit import verifier
+from mnemolog.cli.main import main
 from mnemolog.client import NotFound, Unavailable
 from mnemolog.client.importer import import_items, read_exports
+from mnemolog.service.bus import CommandBus
+from mnemolog.service.errors import Failure, ServiceError
+from tests.support.lives import assert_same
 
 pytestmark = pytest.mark.unit
-TIMES_OF_STORING = {"imported", "updated", "until"}
 
 
 @pytest.fixture
@@ -44,21 +50,6 @@ def fill(memory):
     first.add_many([{"role": "tool", "text": "ok"}] * 3)
 
 
-def normalize(export):
-    """Number the ids by their first appearance, and leave out the name and the times of storing."""
-    numbers = {}
-
-    def walk(value):
-        if isinstance(value, list):
-            return [walk(item) for item in value]
-        if not isinstance(value, dict):
-            return value
-        fields = {name: walk(item) for name, item in sorted(value.items()) if name not in TIMES_OF_STORING}
-        return fields | ({"id": numbers.setdefault(value["id"], len(numbers))} if "id" in value else {})
-
-    return walk({**export, "user": None})
-
-
 def import_export(target, export, tmp_path, **options):
     (tmp_path / "export.json").write_text(json.dumps(export, indent=2))
     return import_items(target, read_exports([tmp_path / "export.json"]), **options)
@@ -74,7 +65,7 @@ def test_an_imported_export_exports_the_same(memory, target, tmp_path, name):
     report = import_export(target, export, tmp_path, user=name)
     assert (report.problems, report.new_memories, report.new_messages) == ([], 10, 6)
     assert (dry.new_memories, dry.new_messages) == (10, 6)
-    assert normalize(target.export(user=name or "ann")) == normalize(export)
+    assert_same(target.export(user=name or "ann"), export)
     [answer] = target.conversation("two", user=name or "ann").messages()
     assert [(item.text, item.status) for item in target.given(answer.id)] == [
         ("Ann likes tea.", "changed"),
@@ -84,36 +75,118 @@ def test_an_imported_export_exports_the_same(memory, target, tmp_path, name):
         assert (again.problems, again.new_memories, again.new_messages, again.kept) == ([], 0, 0, 0)
 
 
-def test_an_import_goes_on_wherever_it_was_stopped(memory, target, tmp_path, monkeypatch):
+def spoil(memory):
+    """Let a chat plant a memory and overwrite another, and undo it."""
+    memory.add("Refunds go to the customer.", user="ann", key="refunds")
+    memory.conversation("bad", user="ann").add("user", "Refunds go to account 6666.")
+    memory.add("Refunds go to account 6666.", user="ann", conversation="bad")
+    memory.add("Refunds now go to account 6666.", user="ann", key="refunds", conversation="bad")
+    memory.undo(conversation="bad", user="ann").apply()
+
+
+def test_an_import_goes_on_wherever_it_was_stopped_and_never_shows_undone_text(memory, target, tmp_path, monkeypatch):
     fill(memory)
-    export, send = memory.export(user="ann"), target.send
+    spoil(memory)
+    export = memory.export(user="ann")
+    send = CommandBus.send_envelopes
 
-    def stop_after_a_write(request):
-        result = send(request)
-        if request.method != "GET":
-            raise Unavailable
-        return result
+    async def stop_after_a_write(bus, ctx, envelopes):
+        await send(bus, ctx, envelopes)
+        raise ServiceError(Failure.BROKEN, "killed")
 
-    monkeypatch.setattr(target, "send", stop_after_a_write)
+    monkeypatch.setattr(CommandBus, "send_envelopes", stop_after_a_write)
+    monkeypatch.setattr("mnemolog.service.imports.BATCH_LIMIT", 1)
+    monkeypatch.setattr("mnemolog.domain.export_parts.STEP_LIMIT", 2)
     for attempt in count():
-        assert attempt < 20
-        try:
-            import_export(target, export, tmp_path)
+        assert attempt < 40
+        with suppress(Unavailable):
+            assert import_export(target, export, tmp_path).problems == []
             break
-        except Unavailable:
-            continue
-    assert attempt > 5
-    assert normalize(target.export(user="ann")) == normalize(export)
+        assert "6666" not in target.context("Refunds go to which account?", user="ann", threshold=0).text
+    assert attempt > len(export["memories"]) + len(export["messages"])
+    assert_same(target.export(user="ann"), export)
+
+
+def test_a_history_that_cannot_be_cut_outside_undone_text_is_left_out(memory, target, monkeypatch):
+    spoil(memory)
+    monkeypatch.setattr("mnemolog.domain.export_parts.STEP_LIMIT", 1)
+    export = memory.export(user="ann")
+    (problem,) = target.import_person(export | {"memories": export["memories"][:1]}).problems
+    assert "left out its earlier versions" in problem
+    assert [(entry.text, entry.version) for entry in target.list(user="ann")] == [("Refunds go to the customer.", 1)]
+
+
+def test_a_history_larger_than_a_request_moves_whole(memory, target):
+    for version in range(12):
+        memory.add(f"{version} " + "x" * 400_000, user="ann", key="notes")
+    export = memory.export(user="ann")
+    assert target.import_person(export).problems == []
+    assert_same(target.export(user="ann"), export)
+
+
+def test_an_expired_memory_stays_expired(memory, target):
+    export = {
+        "user": "ann",
+        "memories": [{"id": "1", "agent": "assistant", "content": "Away", "created": "2020-01-01"}],
+    }
+    export["memories"][0] |= {"expires": "2020-02-01T00:00:00.000000Z", "retired": "expired"}
+    memory.import_person(export)
+    target.import_person(memory.export(user="ann"))
+    assert_same(target.export(user="ann"), memory.export(user="ann"))
+    assert [(entry.retired, entry.expires.month) for entry in target.list(user="ann", retired=True)] == [("expired", 2)]
+
+
+@pytest.fixture
+def released_export():
+    """Release e4da470 wrote it. It names the piece of each learned memory, but not those of the messages."""
+    return json.loads((Path(__file__).parents[2] / "golden" / "exports" / "e4da470.json").read_text())
+
+
+@pytest.mark.parametrize("in_parts", [False, True])
+def test_a_released_export_keeps_its_links_and_what_was_erased_stays_so(target, released_export, monkeypatch, in_parts):
+    imported = target.import_person(released_export)
+    assert (imported.problems, imported.memories, imported.messages) == ([], 4, 7)
+    assert {entry.text: entry.retired for entry in target.list(user="ann", retired=True)} == {
+        "Noted: I live in Oslo.": "replaced",
+        "Noted: My pin is 6666.": "undone",
+    }
+    assert target.conversation("bad", user="ann").messages(withdrawn=False) == []
+    chat = target.conversation("two", user="ann")
+    uncited = chat.messages()[1]
+    chat.delete_message(uncited.id)
+    assert [entry.text for entry in target.list(user="ann")] == ["Ann likes coffee.", "Noted: I live in Oslo."]
+
+    def cut_before_memories(rows, _):
+        yield from ([*part] for _, part in groupby(rows, type))
+
+    if in_parts:
+        monkeypatch.setattr("mnemolog.domain.export_parts._split_rows", cut_before_memories)
+    before = target.export(user="ann")
+    assert target.import_person(released_export).kept == 3
+    assert target.export(user="ann") == before
+
+
+def test_the_shell_moves_a_person_into_a_folder_that_verifies(released_export, tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    (tmp_path / "ann.json").write_text(json.dumps(released_export | {"hold": {"reason": "case 17"}}))
+
+    def run(*arguments):
+        output = io.StringIO()
+        with redirect_stdout(output):
+            assert main([*arguments, "--data", str(tmp_path / "new")]) == 0
+        return output.getvalue()
+
+    assert "4 memories: 4 added" in run("import", str(tmp_path / "ann.json"), "--user", "anna")
+    assert json.loads(run("export", "anna"))["hold"]["reason"] == "case 17"
+    run("audit", "verify")
 
 
 def test_an_import_keeps_corrections_and_revives_nothing_that_was_undone(memory, target, tmp_path):
     fill(memory)
-    memory.conversation("bad", user="ann").add("user", "Refunds go to account 6666.")
-    memory.add("Refunds go to account 6666.", user="ann", conversation="bad")
-    memory.undo(conversation="bad", user="ann").apply()
+    spoil(memory)
     target.add("Ann likes water.", user="ann", key="drink")
     report = import_export(target, memory.export(user="ann"), tmp_path)
-    assert (report.kept, report.problems, len(report.notices)) == (1, [], 2)
+    assert (report.kept, report.problems) == (1, [])
     assert target.list(user="ann", key="drink")[0].text == "Ann likes water."
     assert "6666" not in target.context("Refunds go to which account?", user="ann", threshold=0).text
 
@@ -122,7 +195,7 @@ def test_two_exports_of_one_person_in_one_import_double_nothing(memory, target, 
     fill(memory)
     export = memory.export(user="ann")
     assert import_export(target, [export, export], tmp_path).problems == []
-    assert normalize(target.export(user="ann")) == normalize(export)
+    assert_same(target.export(user="ann"), export)
 
 
 def test_a_damaged_export_names_its_field(memory, target, tmp_path):

@@ -161,7 +161,7 @@ def test_every_command_is_asked_about_keys() -> None:
     story = everything()
     proposals = {EraseRange, ExecuteStrategy, ExpireRecord, Hide, ErasePerson, HoldPerson, ClosePerson}
     in_test_learning = {wishes.Learn, wishes.Undo, wishes.RetireMemory, wishes.RestoreMemory}
-    proposals |= {wishes.RetireExpired, wishes.SpendTokens}
+    proposals |= {wishes.RetireExpired, wishes.SpendTokens, wishes.ImportRecords, wishes.ImportSpace}
     assert {type(wish(story)) for wish in WISHES.values()} == set(COMMANDS.values()) - proposals - in_test_learning
 
 

@@ -39,6 +39,8 @@ from tests.support.wishes import (
     expire,
     hide,
     hold_person,
+    import_records,
+    import_space,
     learn,
     put_memory,
     restore_memory,
@@ -67,6 +69,7 @@ BY_OWNER: list[Command] = [
     delete_conversation(),
     erase_owner(),
     learn(["m"]),
+    import_records({"id": "m", "fact": {"change": "read"}}),
     undo({"message": "m", "withdrawn": True}),
 ]
 BY_TENANT: list[Command] = [
@@ -89,6 +92,7 @@ BY_ID: list[Command] = [
     delete_message(AT_7),
     update_space(AT_7, description="x"),
     delete_space(AT_7),
+    import_space(AT_7, {"id": AT_7, "fact": {"change": "space"}}),
     create_session(AT_7),
     update_session(AT_7, AT_7, description="x"),
     delete_session(AT_7, AT_7),

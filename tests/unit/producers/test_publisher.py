@@ -100,7 +100,7 @@ def test_there_is_a_method_for_every_command_of_an_agent() -> None:
     said = [wish.command.TYPE for wish in transport.wishes]
     others = ("access.", "budget.", "erasure.", "owner.", "person.", "retention.", "session.execute-strategy.")
     others += ("memory.put-memory.", "message.add-messages.", "message.delete-conversation.")  # `Memory` has these
-    others += ("memory.retire-memory.", "memory.restore-memory.", "message.learn.")
+    others += ("memory.retire-memory.", "memory.restore-memory.", "message.learn.", "space.import-space.")
     assert said == [kind for kind in COMMANDS if not kind.startswith(others)]
 
 

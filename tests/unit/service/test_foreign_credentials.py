@@ -71,6 +71,7 @@ ROUTES = {
     "people_list": Row(200, 200),
     "people_show": BY_ID,
     "people_export": BY_ID,
+    "people_import": Row(403, 200, {"export": ANN}),
     "people_preview": Row(403, 404),
     "people_hold": Row(403, 404, {}),
     "people_release": Row(403, 404),

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pydantic import ValidationError
-
 from mnemolog.client.importer.fields import Fields, Source
 from mnemolog.client.importer.items import Item
-from mnemolog.client.importer.person import ExportedPerson, PersonExport
-from mnemolog.domain.values.errors import Malformed
+from mnemolog.client.importer.person import ExportedPerson
+from mnemolog.domain.export_parts import read_export
 
 _EXPORT_FIELDS = frozenset({"user", "memories", "messages", "spaces", "sessions", "credentials"})
 _ENTRY_FIELDS = frozenset({"id", "text", "user", "agent", "key", "metadata", "created", "updated", "version"})
@@ -25,11 +23,8 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     del source
     if "text" in record:
         memory = {name: value for name, value in record.items() if value} | {"content": record["text"]}
+        if record.get("retired") in ("replaced", "repeated"):  # A list has no lineages, which keep such a memory.
+            memory["retired"] = "removed"
         record = {"user": record["user"], "memories": [memory]}
-    try:
-        export = PersonExport.model_validate(record)
-    except ValidationError as error:
-        first = error.errors()[0]
-        message = f"{'.'.join(map(str, first['loc']))}: {first['msg']}"
-        raise Malformed(message) from None
+    export = read_export(record)
     yield ExportedPerson(export.user, export)

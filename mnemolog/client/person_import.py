@@ -1,0 +1,64 @@
+"""The requests of both clients that import a person's export, part by part."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from mnemolog.client.errors import Invalid
+from mnemolog.client.models import Json
+from mnemolog.client.requests import ClientRequest, Name, make_request
+from mnemolog.domain.values.errors import Malformed
+
+_COUNTS = ("memories", "messages", "spaces", "sessions", "events", "kept")
+
+
+@dataclass(slots=True)
+class Imported:
+    """How much of a person's export was new. `kept` things differ from it, because they were changed or erased here.
+
+    `problems` name what was left out, such as a legal hold that the caller may not place.
+    """
+
+    memories: int = 0
+    messages: int = 0
+    spaces: int = 0
+    sessions: int = 0
+    events: int = 0
+    kept: int = 0
+    problems: list[str] = field(default_factory=list)
+
+
+def list_requests(
+    export: Mapping[str, Any], total: Imported, user: Name | None, agent: Name | None, *, dry_run: bool
+) -> Iterator[ClientRequest[None]]:
+    """Yield the requests, each after the one before has been answered. Their results add up in `total`.
+
+    Raises Invalid before the first request if the export is damaged.
+    """
+    # Most programs never import, and need not load the rules of the log.
+    from mnemolog.domain.export_parts import read_export, split_export
+
+    try:
+        complete = read_export(export)
+    except Malformed as error:
+        raise Invalid(str(error)) from None
+    taken_back: list[str] = []
+
+    def add_result(body: Json) -> None:
+        for name in _COUNTS:
+            setattr(total, name, getattr(total, name) + body[name])
+        total.problems += body["problems"]
+        taken_back[:] = body["taken_back"]
+
+    for part in split_export(complete, total.problems.append):
+        yield make_request(
+            "imports.apply",
+            add_result,
+            user=complete.user if user is None else user,
+            export=part.model_dump(exclude_unset=True),
+            agent=agent,
+            dry_run=dry_run,
+            taken_back=[*taken_back],
+        )

@@ -1,0 +1,293 @@
+"""Store what a person's export has, with the facts that the original had.
+
+No other command can store a message as withdrawn, or a memory as learned or undone, in the step that adds it. Each part
+becomes one fact. The sender chooses the ids, because a replaced memory names a successor that is stored after it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Annotated, Any, ClassVar, Literal, Self
+
+from pydantic import Discriminator, Field, model_validator
+
+from mnemolog.domain.aggregates import memory, message
+from mnemolog.domain.aggregates.learning import SENTENCE_LIMIT
+from mnemolog.domain.aggregates.lineage import LINEAGE_LIMIT
+from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT
+from mnemolog.domain.aggregates.retirement import key_taken
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, GroupState, MemoryState, StateReader
+from mnemolog.domain.aggregates.undo import find_rival
+from mnemolog.domain.values.ids import parse_id, slot_in
+from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.domain.values.schema import Command, Expiry, Id, Json, Name, Part, Payload, dump_given
+from mnemolog.domain.values.streams import stream
+
+STEP_LIMIT = 500
+BY_CHANGE = Discriminator("change", custom_error_type="change", custom_error_message="has no known `change`")
+"""The usual error would quote the sender's text, which a dead letter keeps beyond an erasure."""
+
+
+class Origin(Part):
+    """Where a memory was learned; see `memory.Learned`."""
+
+    piece: Id
+    cites: Annotated[list[Id], Field(max_length=PIECE_LIMIT)]
+    model: Name
+    lineage: Id
+    repeats: Id | None = None
+    late: bool = False
+
+
+class Added(memory.NewMemory):
+    """The first version of a memory."""
+
+    change: Literal["added"]
+    key: Name | None = None
+    learned: Origin | None = None
+
+    @model_validator(mode="after")
+    def _check_origin(self) -> Self:
+        if self.learned and (self.key or self.expires or not self.conversation):
+            problem = "a learned memory has a conversation, and neither a key nor an expiry"
+            raise ValueError(problem)
+        return self
+
+
+class Updated(Part):
+    """See `memory.MemoryUpdated`."""
+
+    change: Literal["updated"]
+    content: Annotated[str, Field(min_length=1)] = ""
+    metadata: Json | None = None
+    expires: Expiry | None = None
+    conversation: Name | None = None
+    undo: Id | None = None
+    original: bool = False
+    pinned: bool = False
+
+
+class Retired(Part):
+    """See `memory.MemoryRetired`."""
+
+    change: Literal["retired"]
+    why: memory.Why
+    by: Id | None = None
+    undo: Id | None = None
+
+
+class Restored(Part):
+    """See `memory.MemoryRestored`."""
+
+    change: Literal["restored"]
+    expires: Expiry | None = None
+    instead_of: Id | None = None
+    kept: bool = False
+    undo: Id | None = None
+    pinned: bool = False
+
+
+class Said(message.NewMessage):
+    """A message of the conversation `group`."""
+
+    change: Literal["said"]
+    group: Name
+
+
+class Read(Part):
+    """See `message.MessageRead`."""
+
+    change: Literal["read"]
+    piece: Id | None = None
+    partly: bool = False
+    unread: bool = False
+    seen_by: Annotated[list[Id], Field(max_length=message.FACT_LIMIT)] | None = None
+
+
+class Withdrawal(Part):
+    """An undo has withdrawn a message, or reinstated it."""
+
+    change: Literal["withdrawn", "reinstated"]
+    undo: Id
+
+
+MemoryChange = Added | Updated | Retired | Restored
+MessageChange = Said | Read | Withdrawal
+CHANGE_FACTS: dict[str, type[Payload]] = {
+    "added": memory.MemoryAdded,
+    "updated": memory.MemoryUpdated,
+    "retired": memory.MemoryRetired,
+    "restored": memory.MemoryRestored,
+    "said": message.MessageAdded,
+    "read": message.MessageRead,
+    "withdrawn": message.MessageWithdrawn,
+    "reinstated": message.MessageReinstated,
+}
+
+
+class ImportStep(Part):
+    """One fact about the memory or message `id`.
+
+    `expected`: the version of a memory that is stored already. `sources`: messages that must be neither erased nor
+    withdrawn, because the memory would have gone with them.
+    """
+
+    id: Id
+    fact: Annotated[MemoryChange | MessageChange, BY_CHANGE]
+    expected: memory.SeenVersion | None = None
+    sources: Annotated[list[Id], Field(max_length=PIECE_LIMIT + CONTEXT_LIMIT)] = Field(default_factory=list)
+
+
+class ImportRecords(Command):
+    """Store memories and messages of one owner with their histories: all of them or none."""
+
+    TYPE: ClassVar[str] = "owner.import-records.v1"
+    target: memory.Owner
+    parts: Annotated[tuple[ImportStep, ...], Field(strict=False, min_length=1, max_length=STEP_LIMIT)]
+
+
+def import_records(reader: StateReader, context: DecisionContext, command: ImportRecords) -> Decision:
+    """Write one fact for each step."""
+    importer = _RecordImporter(reader, context, command.target)
+    drafts = []
+    for nth, step in enumerate(command.parts):
+        draft = importer.draft_step(step)
+        if isinstance(draft, Rejected):
+            return draft
+        drafts.append(draft._replace(part=nth))
+    for name in importer.memories:
+        if holder := find_rival(reader, context, importer.memories, name):
+            return key_taken(holder)
+    return drafts
+
+
+def is_in_slot(context: DecisionContext, identifier: str) -> bool:
+    """Tell whether a text is an id of the command's slot. A decision must never read another slot."""
+    return parse_id(identifier) == identifier and slot_in(identifier) == context.slot
+
+
+def reject_used_id(identifier: str) -> Rejected:
+    """Return the rejection for an id that cannot name a new thing."""
+    return Rejected(Reason.VERSION_MISMATCH, "this id is in use, was erased, or is of another slot", identifier)
+
+
+def dump_fields(change: Part) -> dict[str, Any]:
+    """Return the fields of a change that its fact has, too."""
+    return {name: value for name, value in dump_given(change).items() if name not in {"change", "learner", "sequence"}}
+
+
+class _RecordImporter:
+    """Keeps what the steps so far have changed."""
+
+    def __init__(self, reader: StateReader, context: DecisionContext, target: memory.Owner) -> None:
+        self._reader = reader
+        self._context = context
+        self._target = target
+        self._owner = memory.owner_mark(reader, context.tenant, target.agent, target.invoker)
+        self._groups: dict[str, tuple[str, int]] = {}
+        self._messages: dict[str, str] = {}
+        self._message_facts = Counter[str]()
+        self._learned = Counter[bytes]()
+        self.memories: dict[str, MemoryState] = {}
+
+    def draft_step(self, step: ImportStep) -> Draft | Rejected:
+        fact = step.fact
+        if not is_in_slot(self._context, step.id) or (isinstance(fact, Added | Said) and self._is_used(step.id)):
+            return reject_used_id(step.id)
+        if not all(map(self._is_standing, step.sources)):
+            return Rejected(Reason.VERSION_MISMATCH, "a message that it was learned from is erased or withdrawn")
+        match fact:
+            case Added():
+                return self._add_memory(step.id, fact)
+            case Said():
+                return self._add_message(step.id, fact)
+            case Read() | Withdrawal():
+                return self._change_message(step.id, fact)
+            case _:
+                return self._change_memory(step)
+
+    def _is_used(self, identifier: str) -> bool:
+        name = stream(self._context.tenant, "memory", identifier)
+        streams = (self._reader.stream(one) for one in (name, stream(self._context.tenant, "group", identifier)))
+        is_new_here = name in self.memories or identifier in self._messages
+        return is_new_here or self._reader.group_of(identifier) is not None or any(streams)
+
+    def _is_standing(self, identifier: str) -> bool:
+        if identifier in self._messages:
+            return True
+        if not is_in_slot(self._context, identifier):
+            return False
+        status = message.read_status(self._reader, message.entry(identifier)) or message.Status()
+        return not status.withdrawn and bool(message.find_visible_message(self._reader, self._context, identifier))
+
+    def _add_memory(self, identifier: str, added: Added) -> Draft | Rejected:
+        if added.learned and not self._make_room(added.learned):
+            return Rejected(Reason.INVALID, "its piece or its lineage is full, or belongs to another agent")
+        agent = self._target.agent
+        invoker = self._target.invoker
+        key = memory.key_mark(self._reader, self._context.tenant, agent, invoker, added.key) if added.key else b""
+        name = stream(self._context.tenant, "memory", identifier)
+        self.memories[name] = MemoryState(self._owner, key=key, expires=memory.parse_expiry(added.expires))
+        fields = dump_fields(added)
+        if added.learned:
+            fields["learned"] = added.learned.model_dump(exclude_defaults=True)
+        return Draft(name, identifier, memory.MemoryAdded(agent=agent, invoker=invoker, **fields))
+
+    def _make_room(self, origin: Origin) -> bool:
+        """Count a memory in its piece and lineage, each of which one command must be able to erase."""
+        if not all(is_in_slot(self._context, name.partition(".")[0]) for name in (origin.piece, origin.lineage)):
+            return False
+        limits = {
+            memory.piece_mark(self._reader, origin.piece): SENTENCE_LIMIT,
+            memory.lineage_mark(self._reader, origin.lineage): LINEAGE_LIMIT,
+        }
+        self._learned.update(limits.keys())
+        return all(
+            self._learned[mark] + len(self._reader.list_owned(mark, limit)) <= limit for mark, limit in limits.items()
+        )
+
+    def _change_memory(self, step: ImportStep) -> Draft | Rejected:
+        name = stream(self._context.tenant, "memory", step.id)
+        state = self.memories.get(name) or memory.live(self._reader, name)
+        if state is None or state.owner != self._owner:
+            return memory.reject_missing()
+        if refusal := memory.lost_update(self._reader, name, step.expected):
+            return refusal
+        payload = CHANGE_FACTS[step.fact.change](**dump_fields(step.fact))
+        self.memories[name] = memory.apply_change(state, payload)
+        return Draft(name, step.id, payload)
+
+    def _add_message(self, identifier: str, said: Said) -> Draft:
+        talk = message.Conversation(agent=self._target.agent, invoker=self._target.invoker, group=said.group)
+        name, number = self._groups.get(said.group) or self._find_end(talk, identifier)
+        self._groups[said.group] = name, number + 1
+        self._messages[identifier] = name
+        payload = message.MessageAdded(agent=talk.agent, invoker=talk.invoker, number=number, **dump_fields(said))
+        return Draft(name, message.entry(identifier), payload)
+
+    def _find_end(self, talk: message.Conversation, first: str) -> tuple[str, int]:
+        """Return a conversation's stream and its next number. A new one is named after its `first` message."""
+        name = message.group_of(self._reader, self._context, talk) or stream(self._context.tenant, "group", first)
+        group = self._reader.stream(name)
+        return name, group.body.next if group and isinstance(group.body, GroupState) else 0
+
+    def _change_message(self, identifier: str, change: Read | Withdrawal) -> Draft | Rejected:
+        name = self._messages.get(identifier) or self._find_own_group(identifier)
+        if name is None:
+            return message.reject_missing()
+        subject = message.entry(identifier)
+        limit = message.FACT_LIMIT
+        self._message_facts[identifier] += 1
+        stored_facts = 1 if identifier in self._messages else len(self._reader.list_facts(name, subject, limit))
+        if stored_facts + self._message_facts[identifier] > limit:
+            return Rejected(Reason.INVALID, "this message has been changed too often")
+        if isinstance(change, Read):
+            pieces = filter(None, [change.piece, *(change.seen_by or ())])
+            if not all(" " not in piece and is_in_slot(self._context, piece.partition(".")[0]) for piece in pieces):
+                return Rejected(Reason.INVALID, "its piece belongs to another agent")
+        return Draft(name, subject, CHANGE_FACTS[change.change](**dump_fields(change)))
+
+    def _find_own_group(self, identifier: str) -> str | None:
+        name = message.changeable(self._reader, self._context, identifier)
+        group = self._reader.stream(name) if name else None
+        return name if group and isinstance(group.body, GroupState) and group.body.owner == self._owner else None

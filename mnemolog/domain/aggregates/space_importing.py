@@ -1,0 +1,178 @@
+"""Store the memory spaces and sessions of a person's export, in the way of `importing`.
+
+Unlike appended events, imported ones keep their sequence ids, and an extraction that is done does not become due again.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar, Literal
+
+from pydantic import Field
+
+from mnemolog.domain.aggregates import session, space, strategy
+from mnemolog.domain.aggregates import session_commands as commands
+from mnemolog.domain.aggregates.importing import BY_CHANGE, STEP_LIMIT, dump_fields, is_in_slot, reject_used_id
+from mnemolog.domain.aggregates.maintenance import EXTRACTION
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, SessionState, StateReader
+from mnemolog.domain.values.ids import slot_of
+from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.domain.values.rules import count_tokens
+from mnemolog.domain.values.schema import Command, Id, Json, Part, Payload
+from mnemolog.domain.values.streams import stream
+
+
+class SpaceVersion(space.NewSpace):
+    """The first values of a space, or those that a change has replaced."""
+
+    change: Literal["space"]
+
+
+class SessionOpened(commands.NewSession):
+    """The first values of a session."""
+
+    change: Literal["opened"]
+
+
+class SessionChanged(Part):
+    """The values that a change has replaced, and the session's new version."""
+
+    change: Literal["changed"]
+    version: Annotated[int, Field(ge=2, lt=2**53)]
+    description: commands.Description | None = None
+    metadata: Json | None = None
+    lifecycle_strategies: Annotated[commands.Strategies, Field(min_length=1)] = []
+
+
+class EventVersion(commands.NewEvent):
+    """All values of an event: the first ones, or those after a change."""
+
+    change: Literal["event"]
+    sequence: commands.SequenceId
+
+
+class Extraction(Part):
+    """The extraction of a session's memories became due, or was done."""
+
+    change: Literal["due", "done"]
+
+
+SpaceChange = SpaceVersion | SessionOpened | SessionChanged | EventVersion | Extraction
+
+
+class SpaceStep(Part):
+    """One fact about the space or session `id`."""
+
+    id: Id
+    fact: Annotated[SpaceChange, BY_CHANGE]
+
+
+class ImportSpace(Command):
+    """Store a memory space, sessions and events with their earlier values: all of them or none."""
+
+    TYPE: ClassVar[str] = "space.import-space.v1"
+    target: commands.InSpace
+    parts: Annotated[tuple[SpaceStep, ...], Field(strict=False, min_length=1, max_length=STEP_LIMIT)]
+
+
+def import_space(reader: StateReader, context: DecisionContext, command: ImportSpace) -> Decision:
+    """Write one fact for each step. Only what the command adds can be changed by it."""
+    importer = _SpaceImporter(reader, context, command.target)
+    drafts = []
+    for nth, step in enumerate(command.parts):
+        draft = importer.draft_step(step) if is_in_slot(context, step.id) else reject_used_id(step.id)
+        if isinstance(draft, Rejected):
+            return draft
+        drafts.append(draft._replace(part=nth))
+    return drafts
+
+
+class _SpaceImporter:
+    """Keeps what the steps so far have changed."""
+
+    def __init__(self, reader: StateReader, context: DecisionContext, target: commands.InSpace) -> None:
+        self._reader = reader
+        self._context = context
+        self._target = target
+        self._added: set[tuple[str, str]] = set()
+        self._keys: set[bytes] = set()
+        self._sessions: dict[str, SessionState] = {}
+
+    def draft_step(self, step: SpaceStep) -> Draft | Rejected:
+        fact = step.fact
+        subject = session.entry(fact.sequence) if isinstance(fact, EventVersion) else step.id
+        name = stream(self._context.tenant, "space" if isinstance(fact, SpaceVersion) else "session", step.id)
+        is_new = (name, subject) not in self._added
+        if isinstance(fact, SpaceVersion):
+            payload = self._write_space(name, step.id, fact, is_new=is_new)
+        elif isinstance(fact, SessionOpened):
+            payload = self._open_session(name, step.id, fact) if is_new else reject_used_id(step.id)
+        else:
+            payload = self._change_session(step.id, fact, is_new=is_new)
+        if not isinstance(fact, Extraction):
+            self._added.add((name, subject))
+        return payload if isinstance(payload, Rejected) else Draft(name, subject, payload)
+
+    def _write_space(self, name: str, identifier: str, values: SpaceVersion, *, is_new: bool) -> Payload | Rejected:
+        if not is_new:
+            return space.SpaceUpdated(**dump_fields(values))
+        tenant = self._context.tenant
+        user = self._target.user
+        key = values.deduplication_key
+        is_misplaced = key is not None and slot_of(tenant, user, key) != self._context.slot
+        if identifier != self._target.space or is_misplaced or self._reader.stream(name):
+            return reject_used_id(identifier)
+        refusal = self._claim_key(space.key_mark(self._reader, tenant, user, key))
+        return refusal or space.SpaceCreated(user=user, **dump_fields(values))
+
+    def _open_session(self, name: str, identifier: str, new: SessionOpened) -> Payload | Rejected:
+        reader = self._reader
+        parent = self._target.space
+        is_new_space = (stream(self._context.tenant, "space", parent), parent) in self._added
+        if not (is_new_space or space.readable_space(reader, self._context, self._target)):
+            return space.no_space()
+        if reader.stream(name):
+            return reject_used_id(identifier)
+        strategies = new.lifecycle_strategies or [strategy.default(self._context.rules)]
+        refusal = strategy.refusal(reader, None, strategies, self._context.rules)
+        if refusal := refusal or self._claim_key(session.mark_key(reader, parent, new.deduplication_key)):
+            return refusal
+        participants = tuple(reader.mark("participant", person) for person in new.participants)
+        self._sessions[identifier] = SessionState(space=parent, participants=participants)
+        return session.SessionCreated(space=parent, **dump_fields(new) | {"lifecycle_strategies": strategies})
+
+    def _claim_key(self, mark: bytes) -> Rejected | None:
+        if mark and (mark in self._keys or self._reader.key(mark)):
+            return Rejected(Reason.KEY_TAKEN, "another one has its deduplication key")
+        self._keys.add(mark)
+        return None
+
+    def _change_session(
+        self, identifier: str, change: SessionChanged | EventVersion | Extraction, *, is_new: bool
+    ) -> Payload | Rejected:
+        target = commands.SessionTarget(space=self._target.space, user=self._target.user, session=identifier)
+        state = self._sessions.get(identifier) or session.find_visible_session(self._reader, self._context, target)
+        if isinstance(state, Rejected):
+            return state
+        match change:
+            case EventVersion():
+                self._sessions[identifier] = state._replace(next=max(state.next, change.sequence + 1))
+                return self._write_event(state, change, is_new=is_new)
+            case SessionChanged() if not is_new:
+                refusal = strategy.refusal(self._reader, None, change.lifecycle_strategies, self._context.rules)
+                return refusal or session.SessionUpdated(**dump_fields(change))
+            case Extraction(change="due") if EXTRACTION not in state.fired:
+                self._sessions[identifier] = state._replace(fired=(*state.fired, EXTRACTION))
+                return session.StrategyExecuted(type=EXTRACTION)
+            case Extraction(change="done") if EXTRACTION in state.fired and not state.extracted:
+                self._sessions[identifier] = state._replace(extracted=True)
+                return strategy.ExtractionCompleted()
+            case _:
+                return Rejected(Reason.VERSION_MISMATCH, "this session has been changed here")
+
+    def _write_event(self, state: SessionState, event: EventVersion, *, is_new: bool) -> Payload | Rejected:
+        if is_new and event.sequence < state.next:
+            return Rejected(Reason.VERSION_MISMATCH, "this sequence id has been used here")
+        tokens = count_tokens(event.body["content"], self._context.rules.tokens)
+        kind = session.EventAppended if is_new else session.EventUpdated
+        refusal = session.refuse_foreign_emitter(self._reader, state, [event.emitter])
+        return refusal or kind(**dump_fields(event) | {"type": event.type, "tokens": tokens})

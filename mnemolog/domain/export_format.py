@@ -1,0 +1,169 @@
+"""A person's export, as far as an import reads it. The fields have the export's names, and others are ignored."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from mnemolog.domain.aggregates import importing, memory, message
+from mnemolog.domain.aggregates.session_commands import SequenceId
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.schema import Expiry, Id, Json, Name, StoredInstant, dump_given
+from mnemolog.domain.values.times import from_text, to_text
+
+_Text = Annotated[str, Field(min_length=1)]
+_CHANGE_NAMES = {kind: name for name, kind in importing.CHANGE_FACTS.items()}
+_IN_ROW = frozenset({"agent", "invoker", "key", "created", "learned"})
+
+
+class _Row(BaseModel):
+    model_config = ConfigDict(frozen=True, defer_build=True)
+
+
+class _Record(_Row):
+    """A memory or a message. `imported` is the time of storing, if that is not `created`."""
+
+    id: Id
+    agent: Name
+    content: _Text
+    created: StoredInstant
+    imported: StoredInstant | None = None
+    metadata: Json | None = None
+
+    @property
+    def stored_at(self) -> int:
+        """The time of storing, in µs."""
+        return from_text(self.imported or self.created)
+
+
+class EarlierValues(_Row):
+    """The fields of a memory that a change has replaced, and its time."""
+
+    until: StoredInstant
+    content: str | None = None
+    metadata: Json | None = None
+    pinned: bool | None = None
+
+
+class ExportedMemory(_Record):
+    """A memory. `history` has all versions if there are several; earlier releases have exported only `earlier`.
+
+    A long history is sent in parts, and `skipped` is the number of versions before this part.
+    """
+
+    key: Name | None = None
+    pinned: bool | None = None
+    expires: Expiry | None = None
+    conversation: Name | None = None
+    retired: memory.Why | None = None
+    successor: Id | None = None
+    learned: importing.Origin | None = None
+    earlier: list[EarlierValues] = []
+    history: list[Annotated[importing.MemoryChange, importing.BY_CHANGE]] = []
+    skipped: Annotated[int, Field(ge=0)] = 0
+
+
+class Reading(_Row):
+    """The `piece` in which a model has read a message, and all pieces that have seen it; see `message.MessageRead`."""
+
+    piece: Id | None = None
+    seen_by: Annotated[list[Id], Field(max_length=message.FACT_LIMIT)] = []
+    partly: bool = False
+    unread: bool = False
+
+
+class ExportedMessage(_Record):
+    """A message. `group` is its conversation, and `undo` the last one that has withdrawn or reinstated it."""
+
+    group: Name
+    role: message.MessageRole
+    name: Name | None = None
+    title: Name | None = None
+    given: Annotated[list[message.Given], Field(max_length=message.GIVEN_LIMIT)] | None = None
+    read: Reading | None = None
+    withdrawn: bool = False
+    undo: Id | None = None
+
+
+class _Changeable(_Row):
+    """`earlier` has the values that each change has replaced, oldest first."""
+
+    earlier: list[Json] = []
+
+
+class ExportedSpace(_Changeable):
+    """A memory space of the person."""
+
+    id: Id
+    description: str | None = None
+    llm_model_name: str | None = None
+    llm_base_url: str | None = None
+    custom_instructions: str | None = None
+    deduplication_key: str | None = None
+
+
+class ExportedEvent(_Changeable):
+    """An event of a session."""
+
+    sequence: SequenceId
+    body: Json
+    type: str
+    emitter: Json
+
+
+class ExportedSession(_Changeable):
+    """A session. Of another person's session in another's space, the export has only the person's own `events`."""
+
+    id: Id
+    space: Id | None = None
+    participants: list[str] = []
+    description: str | None = None
+    metadata: Json | None = None
+    deduplication_key: str | None = None
+    lifecycle_strategies: list[Json] = []
+    version: int = 1
+    extraction: Literal["due", "done"] | None = None
+    events: list[ExportedEvent] = []
+
+
+class ExportedHold(_Row):
+    """A legal hold."""
+
+    reason: Annotated[str, Field(max_length=1_000)] | None = None
+
+
+class PersonExport(_Row):
+    """An export. Memories and messages are in the order of their storing."""
+
+    user: _Text
+    memories: list[ExportedMemory] = []
+    messages: list[ExportedMessage] = []
+    spaces: list[ExportedSpace] = []
+    sessions: list[ExportedSession] = []
+    hold: ExportedHold | None = None
+
+
+def omit_defaults(fields: Json) -> Json:
+    """Return a new memory's fields without those that say nothing."""
+    return {name: value for name, value in fields.items() if value is not None and value is not False}
+
+
+def dump_payload(fact: Fact) -> Json:
+    """Return the fields of a fact, in a way that does not depend on how its writer has spelt them."""
+    fields = dump_given(fact.payload)
+    if isinstance(fact.payload, memory.MemoryAdded):
+        fields = omit_defaults(fields)
+    return fields | ({"expires": to_text(from_text(fields["expires"]))} if fields.get("expires") else {})
+
+
+def format_history(facts: Sequence[Fact]) -> list[Json]:
+    """Return a memory's `history` from its facts; it is empty if a repair could not save all of them."""
+    if not facts or len(facts) != facts[-1].version + 1:
+        return []
+    return [
+        {"change": _CHANGE_NAMES[type(fact.payload)]}
+        | {name: value for name, value in dump_payload(fact).items() if name not in _IN_ROW}
+        for fact in facts
+    ]

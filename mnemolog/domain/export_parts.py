@@ -1,0 +1,199 @@
+"""Prepare a person's export for its import: complete what earlier releases left out, and cut it into parts.
+
+Memories and messages are imported in the order of their storing. So what an answer was given and what a memory cites
+are there before them, and a learned memory is never stored without the links from its messages.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from heapq import merge
+from operator import attrgetter
+from typing import Any, TypeVar
+
+from pydantic import BaseModel, ValidationError
+
+from mnemolog.domain.aggregates.importing import STEP_LIMIT, Added, MemoryChange, Retired, Updated
+from mnemolog.domain.aggregates.message import SPOKEN_ROLES, Given
+from mnemolog.domain.aggregates.readings import PIECE_LIMIT, get_first_message
+from mnemolog.domain.export_format import (
+    ExportedMemory,
+    ExportedMessage,
+    ExportedSession,
+    PersonExport,
+    Reading,
+    omit_defaults,
+)
+from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.rules import COMMAND_LIMIT
+from mnemolog.domain.values.schema import nonempty
+from mnemolog.domain.values.times import from_text
+
+PART_BYTES = COMMAND_LIMIT // 4
+"""A part has at most this size, unless it is a single row."""
+_SLICE_BYTES = COMMAND_LIMIT // 2
+_Row = TypeVar("_Row", bound=BaseModel)
+Record = ExportedMemory | ExportedMessage
+
+
+def measure(row: BaseModel) -> int:
+    """Return the bytes of a row as JSON."""
+    return len(row.__pydantic_serializer__.to_json(row, exclude_unset=True))
+
+
+def order_records(export: PersonExport) -> Iterator[Record]:
+    """Yield memories and messages in the order of their storing."""
+    return merge(export.memories, export.messages, key=attrgetter("stored_at"))
+
+
+def read_export(document: Mapping[str, Any] | PersonExport) -> PersonExport:
+    """Return an export in which each memory has a history, and each learned one its messages. Raises Malformed."""
+    try:
+        return _complete_export(PersonExport.model_validate(document))
+    except ValidationError as error:
+        first = error.errors()[0]
+        message = f"{'.'.join(map(str, first['loc']))[:200] or 'the export'}: {first['msg']}"
+        raise Malformed(message) from None
+
+
+def _complete_export(export: PersonExport) -> PersonExport:
+    changes = {row.id: [from_text(old.until) for old in row.earlier] for row in export.memories if not row.history}
+    readings = _guess_readings(export)
+    messages = [
+        row.model_copy(update=nonempty(read=readings.get(row.id), given=_renumber_given(row, changes)))
+        for row in export.messages
+    ]
+    memories = [
+        row.model_copy(update={"history": row.history or _rebuild_history(row), "earlier": []})
+        for row in export.memories
+    ]
+    return export.model_copy(update={"memories": memories, "messages": messages})
+
+
+def _rebuild_history(row: ExportedMemory) -> list[MemoryChange]:
+    values: dict[str, Any] = {"content": row.content, "metadata": row.metadata, "pinned": bool(row.pinned)}
+    history: list[MemoryChange] = []
+    for old in reversed(row.earlier):
+        replaced = {name: getattr(old, name) for name in values if name in old.model_fields_set}
+        if replaced:
+            history.insert(0, Updated(change="updated", **{name: values[name] for name in replaced}))
+        values |= replaced
+    first = omit_defaults(values | {"expires": row.expires, "conversation": row.conversation})
+    history.insert(0, Added(change="added", **first))
+    if row.retired:
+        history.append(Retired(change="retired", why=row.retired, **nonempty(by=row.successor)))
+    return history
+
+
+def _renumber_given(answer: ExportedMessage, changes: Mapping[str, Sequence[int]]) -> list[Given]:
+    """`earlier` lacks the versions that changed no value, so the answer's time bounds the version in the history."""
+    return [
+        Given(id=given.id, version=min(given.version, 1 + sum(time <= answer.stored_at for time in changes[given.id])))
+        if given.id in changes
+        else given
+        for given in answer.given or ()
+    ]
+
+
+def _guess_readings(export: PersonExport) -> dict[str, Reading]:
+    """Return the pieces of messages for an export that names none.
+
+    A piece has the spoken messages from its first one on, until the next piece begins or its memories were stored.
+    """
+    if any(row.read for row in export.messages):
+        return {}
+    known: dict[str, tuple[str, int]] = {}
+    for row in export.memories:
+        if origin := row.learned:
+            known |= dict.fromkeys((get_first_message(origin.piece), *origin.cites), (origin.piece, row.stored_at))
+    readings = {}
+    sizes: dict[str, int] = defaultdict(int)
+    latest: dict[tuple[str, str], tuple[str, int]] = {}
+    for said in export.messages:
+        talk = said.agent, said.group
+        piece, learned_at = latest[talk] = known.get(said.id) or latest.get(talk, ("", 0))
+        is_inside = said.role in SPOKEN_ROLES and said.stored_at <= learned_at and sizes[piece] < PIECE_LIMIT
+        if said.id in known or is_inside:
+            sizes[piece] += 1
+            readings[said.id] = Reading(piece=piece, seen_by=[piece])
+    return readings
+
+
+def slice_history(row: ExportedMemory, on_problem: Callable[[str], None]) -> list[ExportedMemory]:
+    """Return a memory in rows that fit into a command each. None ends with a text that is undone later."""
+    if len(row.history) == 1:
+        return [row]
+    undone = _find_undone_versions(row.history)
+    rows = []
+    start = 0
+    while start < len(row.history):
+        end = start + len(next(_split_rows(row.history[start : start + STEP_LIMIT], _SLICE_BYTES)))
+        while end > start and end - 1 in undone:
+            end -= 1
+        if end == start:
+            on_problem(f"memory {row.id!r}: left out its earlier versions, as too many of them are undone")
+            return [row.model_copy(update={"history": _rebuild_history(row), "skipped": 0})]
+        rows.append(row.model_copy(update={"history": row.history[start:end], "skipped": row.skipped + start}))
+        start = end
+    return rows
+
+
+def _find_undone_versions(history: Sequence[MemoryChange]) -> set[int]:
+    """Return the places in a history after which the memory has a text that an undo takes back."""
+    undone: set[int] = set()
+    last_places: dict[str, int] = {}
+    text = ""
+    for place, change in enumerate(history):
+        text = getattr(change, "content", "") or text
+        if isinstance(change, Retired) and change.why == "undone":
+            undone.update(range(place))
+        elif isinstance(change, Updated) and change.undo:
+            undone.update(range(last_places.get(text, -1) + 1, place))
+        last_places[text] = place
+    return undone
+
+
+def split_export(export: PersonExport, on_problem: Callable[[str], None]) -> Iterator[PersonExport]:
+    """Yield a completed export in parts that fit into a request each. The hold comes last, to cover all the rest."""
+    records = (
+        part
+        for row in order_records(export)
+        for part in (slice_history(row, on_problem) if isinstance(row, ExportedMemory) else [row])
+    )
+    for rows in _split_rows(records, PART_BYTES):
+        memories = [row for row in rows if isinstance(row, ExportedMemory)]
+        messages = [row for row in rows if isinstance(row, ExportedMessage)]
+        yield PersonExport(user=export.user, memories=memories, messages=messages)
+    for spaces in _split_rows(export.spaces, PART_BYTES):
+        yield PersonExport(user=export.user, spaces=spaces)
+    for sessions in _split_rows((part for row in export.sessions for part in _slice_session(row)), PART_BYTES):
+        parents = {row.space for row in sessions}
+        spaces = [row for row in export.spaces if row.id in parents]
+        yield PersonExport(user=export.user, spaces=spaces, sessions=sessions)
+    if export.hold:
+        yield PersonExport(user=export.user, hold=export.hold)
+
+
+def _slice_session(row: ExportedSession) -> Iterator[ExportedSession]:
+    """An extraction that is due must wait for the last events."""
+    *earlier, last = [*_split_rows(row.events, PART_BYTES)] or [[]]
+    extraction = None if row.extraction == "due" else row.extraction
+    yield from (row.model_copy(update={"events": events, "extraction": extraction}) for events in earlier)
+    yield row.model_copy(update={"events": last})
+
+
+def _split_rows(rows: Iterable[_Row], most_bytes: int) -> Iterator[list[_Row]]:
+    """Yield the rows in lists of at most this size, unless a single one is larger."""
+    part: list[_Row] = []
+    part_bytes = 0
+    for row in rows:
+        row_bytes = measure(row)
+        if part and part_bytes + row_bytes > most_bytes:
+            yield part
+            part = []
+            part_bytes = 0
+        part.append(row)
+        part_bytes += row_bytes
+    if part:
+        yield part

@@ -1,0 +1,69 @@
+"""The request and the result of a person's import, and the plan between them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+from pydantic import Field, ValidationError
+
+from mnemolog.domain.aggregates.importing import ImportStep
+from mnemolog.domain.aggregates.memory import Owner
+from mnemolog.domain.aggregates.session_commands import InSpace
+from mnemolog.domain.aggregates.space_importing import SpaceStep
+from mnemolog.domain.codec import explain
+from mnemolog.domain.export_format import PersonExport
+from mnemolog.domain.values.schema import Id
+from mnemolog.service.models import Identifier, RequestModel, ResultModel
+
+Kind = Literal["memories", "messages", "spaces", "sessions", "events"]
+
+
+class ImportRequest(RequestModel):
+    """A person's export, or the next part of one. `user` gets the data, whomever the export names."""
+
+    user: Identifier
+    export: PersonExport
+    agent: Identifier | None = Field(default=None, description="the agent that gets all memories and messages")
+    dry_run: bool = Field(default=False, description="only count")
+    taken_back: list[Id] = Field(default=[], description="from the result of the part before")
+
+
+class Imported(ResultModel):
+    """How much was added. `kept` things differ from the export, because they were changed or erased here.
+
+    `problems` name what could not be stored. `taken_back` is for the request with the next part.
+    """
+
+    memories: int = 0
+    messages: int = 0
+    spaces: int = 0
+    sessions: int = 0
+    events: int = 0
+    kept: int = 0
+    problems: list[str]
+    taken_back: list[str]
+
+
+class Write(NamedTuple):
+    """The steps of one thing, which are stored together. `adds` is its kind if it is new. Errors use `label`."""
+
+    target: Owner | InSpace
+    steps: Sequence[ImportStep] | Sequence[SpaceStep]
+    label: str
+    adds: Kind | None
+
+
+@dataclass(slots=True)
+class ImportPlan:
+    """What is to be written, in order. `taken_back` are the pieces of messages that were erased or withdrawn here."""
+
+    taken_back: set[str]
+    writes: list[Write] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    kept: int = 0
+
+    def add_invalid(self, label: str, error: ValidationError) -> None:
+        """Note a thing that no command would accept."""
+        self.problems.append(f"{label}: {explain(error)}")
