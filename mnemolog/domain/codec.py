@@ -148,7 +148,8 @@ def explain(error: ValidationError, *, named: bool = False) -> str:
     elif steps[-1:] == ("[key]",) and not named:  # The step before it is the caller's key.
         steps = steps[:-2]
     where = ".".join(str(step) for step in steps if step != "parts")
-    return f"{where}: {first['msg']}" if where else first["msg"]
+    problem = "is of no known kind" if first["type"] == "union_tag_invalid" else first["msg"]  # It quotes the tag.
+    return f"{where}: {problem}" if where else problem
 
 
 # ---- facts -----------------------------------------------------------------------------------------------------------

@@ -24,8 +24,7 @@ from mnemolog.domain.values.schema import Command, Expiry, Id, Json, Name, Part,
 from mnemolog.domain.values.streams import stream
 
 STEP_LIMIT = 500
-BY_CHANGE = Discriminator("change", custom_error_type="change", custom_error_message="has no known `change`")
-"""The usual error would quote the sender's text, which a dead letter keeps beyond an erasure."""
+BY_CHANGE = Discriminator("change")
 
 
 class Origin(Part):
