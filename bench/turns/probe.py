@@ -1,7 +1,7 @@
 """Use one store, in a process of its own, and report what each piece of work has cost.
 
-`python probe.py KIND FOLDER TEXTS` reads a method's name and arguments from each line of its input, and prints the
-result as JSON. The same file runs on every release, so it uses only mnemolog's public API.
+`python probe.py KIND FOLDER TEXTS [MODEL_CACHE]` reads a method's name and arguments from each line of its input,
+and prints the result as JSON. The same file runs on every release, so it uses only mnemolog's public API.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import json
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, nullcontext
 from functools import partial
 from importlib import import_module
 from itertools import cycle, islice
@@ -50,13 +51,17 @@ def wait_until_idle() -> float:
     return time.process_time() - start
 
 
-def cache_model_runs() -> None:
-    """Let ONNX Runtime compute each text once. A long history repeats its texts, and filling is not measured."""
+@contextmanager
+def cache_model_runs(path: Path) -> Iterator[None]:
+    """Let ONNX Runtime compute each text once, and keep the results in a file. All folders have the same texts."""
+    import pickle
+
     import numpy as np
 
     session_class = import_module("onnxruntime").InferenceSession
     run = session_class.run
-    outputs_by_text: dict[bytes, list[Any]] = {}
+    outputs_by_text: dict[bytes, list[Any]] = pickle.loads(path.read_bytes()) if path.exists() else {}  # noqa: S301 -- our own
+    known = len(outputs_by_text)
 
     def run_cached(session: Any, names: Any, inputs: dict[str, Any]) -> list[Any]:
         masks = inputs["attention_mask"].astype(bool)
@@ -71,6 +76,10 @@ def cache_model_runs() -> None:
         return [vectors, states]
 
     session_class.run = run_cached
+    yield
+    if len(outputs_by_text) > known:
+        path.with_suffix(".part").write_bytes(pickle.dumps(outputs_by_text))
+        path.with_suffix(".part").replace(path)
 
 
 class Texts:
@@ -244,15 +253,16 @@ class ChromaProbe:
         self._peer.close()
 
 
-def main(kind: str, folder: str, texts: str, *options: str) -> None:
-    """Answer requests until the input ends."""
-    if "--cache-model" in options:
-        cache_model_runs()
-    probe = (ChromaProbe if kind == "chromadb" else MnemologProbe)(Path(folder), Texts(Path(texts)))
-    for line in sys.stdin:
-        method, *arguments = json.loads(line)
-        print(json.dumps(getattr(probe, method)(*arguments)), flush=True)
-    probe.close()
+def main(kind: str, folder: str, texts: str, model_cache: str | None = None) -> None:
+    """Answer requests until the input ends. A `model_cache` is for filling, which is not measured."""
+    open_probe = ChromaProbe if kind == "chromadb" else MnemologProbe
+    with (
+        cache_model_runs(Path(model_cache)) if model_cache else nullcontext(),
+        closing(open_probe(Path(folder), Texts(Path(texts)))) as probe,
+    ):
+        for line in sys.stdin:
+            method, *arguments = json.loads(line)
+            print(json.dumps(getattr(probe, method)(*arguments)), flush=True)
 
 
 if __name__ == "__main__":

@@ -84,7 +84,7 @@ class Variant:
             unfinished = filled.with_suffix(".part")
             shutil.rmtree(unfinished, ignore_errors=True)
             unfinished.mkdir(parents=True)
-            with self.start(unfinished, "--cache-model") as ask:
+            with self.start(unfinished, str(CACHE / "model-outputs.pickle")) as ask:
                 ask(f"fill_{content}", size)
             unfinished.rename(filled)
         return Path(shutil.copytree(filled, tempfile.mkdtemp(dir=scratch), dirs_exist_ok=True))
