@@ -121,6 +121,7 @@ if TYPE_CHECKING:
 _GONE_SECONDS = 3600.0
 _GONE_IDS = 100_000
 _SCRUB_SECONDS = 10.0
+_WIDENING = 4
 # The write-ahead log shrinks only at a flush, which takes about 30 ms for as many points as this.
 _FLUSH_EVERY = 2_000
 
@@ -295,8 +296,11 @@ class EdgeVectors:
                 raise Unavailable(message)
             hits = self._find_nearest(query, mine, top + 1)
             if cut_through_equals(hits, top):
-                members = self._shard.count(engine.CountRequest(filter=mine))
-                hits = self._find_nearest(query, mine, members, lower_threshold(hits[top]))
+                threshold = lower_threshold(hits[top])
+                limit = len(hits)
+                while len(hits) == limit:  # The engine's time grows with the limit, even if few reach the threshold.
+                    limit *= _WIDENING
+                    hits = self._find_nearest(query, mine, limit, threshold)
         return rank_hits(hits, top)
 
     def _find_nearest(
