@@ -22,8 +22,13 @@ _TOKENS = (
     r"eyJ[\w-]{8,}+\.eyJ[\w-]{8,}+\.[\w-]*",  # a JSON Web Token
 )
 _NAME = r"(?i:(?:api|access|secret|private|account|auth|token)[_-]?key|secret|token|passw(?:or)?d)"
-# A value with a digit and a letter, and without the dots and brackets of code such as `token = config.token2`.
-_VALUE = r"(?=[\w+/=~-]{0,200}\d)(?=[\w+/=~-]{0,200}[A-Za-z])[\w+/=~-]{16,}+(?![(\[]|\.\w)"
+# A value has a digit and a letter, and lacks the dots and brackets of code such as `token = config.token2`. Only its
+# first 200 characters are looked at, or a long run of assignments would be scanned again from each of them.
+_ANY_VALUE = r"(?={0}{{0,200}}\d)(?={0}{{0,200}}[A-Za-z]){0}{{{1},200}}+(?![(\[]|\.\w){0}*"
+_VALUE = _ANY_VALUE.format(r"[\w+/=~-]", 16)
+# Quotes, a variable of the shell and an option of a command rule out code, so a shorter value counts there.
+_SHORT_VALUE = _ANY_VALUE.format(r"[\w+/=~!@#%^*-]", 8)
+_OPTIONS = r"(?: -[^\s|;&]{1,100}+(?: [^\s|;&-][^\s|;&]{0,100}+)?+){0,8}?"
 _SHAPES = (
     # A key that was cut off ends with its last line of Base64.
     (
@@ -36,6 +41,11 @@ _SHAPES = (
     r"(hooks\.slack\.com/services/)[\w/]{20,}",
     r"((?i:\bbearer|authorization[\"']?: ?[\"']?(?:basic|token)) +)(?=[\w.+/=~-]{0,200}[\d=])[\w.+/=~-]{16,}",
     rf"({_NAME}[\"']? {{0,9}}[:=] {{0,9}}[\"']?){_VALUE}",
+    rf"({_NAME}[\"']? {{0,9}}[:=] {{0,9}}[\"']|(?:API_?KEY|SECRET(?:_KEY)?|TOKEN)=){_SHORT_VALUE}",
+    rf"(--(?:[a-z]{{1,20}}-){{0,2}}{_NAME}[ =][\"']?)(?!-){_SHORT_VALUE}",
+    r"(\bcurl (?:[^\s|;&]{1,200}+ ){0,12}?(?:-u|--user) [\"']?[\w.@-]{1,100}:)(?![$<{])[^\s\"']{4,}",
+    rf"(\b(?:mysql|mariadb)[a-z-]{{0,10}}{_OPTIONS} -p[\"']?)(?![$<{{]|[\d.]{{1,20}}:\d)[^\s\"']{{4,}}",
+    r"((?i:\bcookie): [\w.-]{1,100}=)(?![$<{\[])[^\n\"']{16,}",
     r"((?:PASSW(?:OR)?D=|(?i:passw(?:or)?d)[\"']? ?[:=] ?(?=[\"']))[\"']?)(?![$<{])[^\s\"']{6,}",
 )
 """The first group of each stays, to say what was masked."""

@@ -27,6 +27,13 @@ SECRETS = [
     ('{{"apiKey": "{}"}}', RANDOM),
     ("DB_PASSWORD={} make", "hunter2!"),
     ('password = "{}"', "hunter2!"),
+    ('{{"client_secret": "{}"}}', "Zx81kdLq0aPp"),
+    ("WEBHOOK_SECRET={} npm start", "Zx81kd!q0"),
+    ("docker login --password {} registry.example", "Abc12345xyz"),
+    ("tool --auth-token={} run", "Abc12345xyz"),
+    ("curl -s -u bob:{} example.org", "Tr0ub4dor&3"),
+    ("mysqldump -h db -u root -p{} shop", "hunter2!"),
+    ("curl -H 'Cookie: theme={}' example.org", f"dark; sessionid={RANDOM}"),
     ("my key:\n{}\nWhy does it fail?", f"{BEGIN}\n{RANDOM}\n{RANDOM}\nZq==\n{END}"),
     ('"{}\\n"', f"{BEGIN}\\n{RANDOM}\\nZq==\\n{END}"),
     ("{}\n\nThat was cut off.", f"{BEGIN}\n{RANDOM}"),
@@ -40,6 +47,13 @@ HARMLESS = [
     'DB_PASSWORD="${DB_PASSWORD}"',
     "http://localhost:8080/users/@me and git@example.org:shop.git",
     f"A key begins with {BEGIN}, I think.",
+    "token: Uint8Array = read()",
+    'token = "identifier"',
+    "login --password $PASSWORD1 --token --verbose2 --password-stdin",
+    "curl -u bob:$PASSWORD example.org",
+    "curl example.org && docker run -u 1000:1000 shop",
+    "mysql -u root -p shop",
+    "docker run --name mysql -p3306:3306 mysql",
     "Use bearer authentication-with-the-gateway",
 ]
 
@@ -67,3 +81,8 @@ def test_a_long_text_keeps_its_ends_and_no_half_of_a_secret():
     assert "ghp_" not in text
     assert text.endswith("b \ufffd Why?")
     assert prepare_text(text) == text
+
+
+def test_a_long_run_of_assignments_is_one_secret():
+    """Rejecting it for the bracket at its end, again for each assignment, would take quadratic time."""
+    assert mask_secrets("TOKEN=a1" * 10_000 + "(") == "TOKEN=[masked]("
