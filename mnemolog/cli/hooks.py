@@ -13,7 +13,7 @@ from mnemolog.cli.terminal.options import add_subcommand, add_verbs
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.runtime.hooks.command import TIMEOUT_SECONDS, add_hook_options
 from mnemolog.runtime.hooks.events import EVENTS
-from mnemolog.runtime.hooks.installation import CODING_AGENTS, format_command, install_hooks, uninstall_hooks
+from mnemolog.runtime.hooks.installation import CODING_AGENTS, format_command, has_hooks, install_hooks, uninstall_hooks
 from mnemolog.runtime.hooks.places import find_project_root, locate_folder, locate_memory, name_project
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 
@@ -49,7 +49,18 @@ def _install(_: Settings, options: argparse.Namespace) -> int:
         CODING_AGENTS[options.program].next_step,
     ]
     sys.stdout.writelines(f"{line}\n" for line in lines)
+    _warn_of_second_hook(options, path)
     return 0
+
+
+def _warn_of_second_hook(options: argparse.Namespace, path: Path) -> None:
+    """Say if the user's and the project's settings both have hooks, because the agent runs those of both."""
+    other = CODING_AGENTS[options.program].locate_settings(None if options.project else find_project_root(Path.cwd()))
+    if other.resolve() != path.resolve() and has_hooks(other):
+        command = f"mnemolog hooks uninstall {options.program}{'' if options.project else ' --project'}"
+        sys.stderr.write(
+            f"mnemolog: {other} has hooks, too, so the agent may get each context twice; `{command}` removes them\n"
+        )
 
 
 def _uninstall(_: Settings, options: argparse.Namespace) -> int:

@@ -2,11 +2,22 @@
 
 from __future__ import annotations
 
+import re
+
 from mnemolog.domain.masking import mask_secrets
 
 PROJECT_PREFIX = "project:"
 """How the names of the agents begin under which hooks store conversations."""
 _LONGEST_CHARACTERS = 100_000
+_TAGS = r"system-reminder|(?:local-)?command-[a-z]+|ide_[a-z_]+|bash-std[a-z]+|task-notification"
+_INJECTED = re.compile(
+    rf"^\s{{0,40}}<({_TAGS})>.*?(?:</\1>|\Z)|^\[Request interrupted by user[^\]\n]*\]", re.DOTALL | re.MULTILINE
+)
+
+
+def strip_injected(text: str) -> str:
+    """Return a text without what Claude Code has added, such as the editor's open file and its selection."""
+    return _INJECTED.sub("", text).strip()
 
 
 def prepare_text(text: str) -> str:

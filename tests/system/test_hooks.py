@@ -126,6 +126,13 @@ def test_an_undone_memory_stays_out_although_a_running_agent_still_knows_it(sand
     assert [message.text for message in read_messages(sandbox)["chat"] if message.withdrawn] == ["I run quokka.sh."]
 
 
+def test_only_what_the_person_has_typed_is_stored(sandbox):
+    selection = "<ide_selection>The user selected the lines 1 to 2 from notes.txt:\nthe PIN\nis wombat</ide_selection>"
+    sandbox.hook(prompt("chat", f"{selection}\nWhat is this?"))
+    sandbox.hook(prompt("chat", "<task-notification>The build is over.</task-notification>\nRead its output."))
+    assert list_texts(sandbox) == {"chat": ["What is this?"]}
+
+
 def test_an_import_adds_only_what_the_hooks_have_missed(sandbox):
     said = [("user", "Before the hooks."), ("assistant", "Yes."), ("user", f"Use {KEY} now.")]
     said += [("assistant", "Let me look."), ("assistant", "It works."), ("user", f"After the hooks: {KEY}")]

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from mnemolog.domain.coding_agents import prepare_text
+from mnemolog.domain.coding_agents import prepare_text, strip_injected
 from mnemolog.runtime.hooks.caller import Caller, Refused
 from mnemolog.runtime.hooks.notes import Notes
 from mnemolog.runtime.hooks.places import name_project
@@ -56,8 +56,9 @@ class Conversation:
         return self._give(self._caller.call_patiently("recall.context", request | self._describe_context()))
 
     def _begin_turn(self) -> str:
-        prompt = prepare_text(self._event.get("prompt") or "")
-        if not prompt or prompt.startswith(_NOTIFICATION):
+        sent = self._event.get("prompt") or ""
+        prompt = prepare_text(strip_injected(sent))
+        if not prompt or sent.lstrip().startswith(_NOTIFICATION):
             return ""
         self._notes.question = None
         self._notes.save()  # if this hook runs out of time, the answer must not depend on an earlier question

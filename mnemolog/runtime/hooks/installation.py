@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -78,6 +79,14 @@ def uninstall_hooks(path: Path) -> bool:
     if ours and not events:
         del settings["hooks"]
     return bool(ours) and _write_settings(path, settings, text)
+
+
+def has_hooks(path: Path) -> bool:
+    """Return whether a file has hooks of ours. A file that cannot be read has none."""
+    with suppress(MnemologError, OSError):
+        events = _read_settings(path)[1].get("hooks", {})
+        return any(_find_ours(events.get(event, [])) for event in EVENTS)
+    return False
 
 
 def _find_ours(groups: list[Any]) -> list[dict[str, Any]]:

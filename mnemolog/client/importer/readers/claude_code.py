@@ -21,11 +21,8 @@ from mnemolog.client.importer.fields import (
     parse_message,
 )
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
+from mnemolog.domain.coding_agents import strip_injected
 
-_TAGS = r"system-reminder|(?:local-)?command-[a-z]+|ide_[a-z_]+|bash-std[a-z]+|task-notification"
-_INJECTED = re.compile(
-    rf"^\s{{0,40}}<({_TAGS})>.*?(?:</\1>|\Z)|^\[Request interrupted by user[^\]\n]*\]", re.DOTALL | re.MULTILINE
-)
 _COMMAND = re.compile(
     r"(?:<command-message>[^<]*</command-message>\s*)?<command-name>([^<]*)</command-name>\s*"
     r"(?:<command-message>[^<]*</command-message>\s*)?<command-args>(.+)</command-args>",
@@ -78,7 +75,9 @@ def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[Exported
             continue
         asides = [("user", interjections[n])] if n in interjections else list(_find_asides(step))
         for role, text in asides:
-            yield parse_message({"role": role, "text": text, "timestamp": step.get("timestamp")}, source, _clean)
+            yield parse_message(
+                {"role": role, "text": text, "timestamp": step.get("timestamp")}, source, strip_injected
+            )
         if isinstance(message, ExportedMessage) or not asides:
             yield message
 
@@ -87,11 +86,7 @@ def _parse_step(step: Fields, source: Source) -> ExportedMessage | Skipped:
     message = as_dict(step.get("message"))
     if any(map(step.get, _INTERNAL)) or message.get("model") == "<synthetic>":
         return Skipped()
-    return parse_message({**message, "timestamp": step.get("timestamp")}, source, _clean)
-
-
-def _clean(text: str) -> str:
-    return _INJECTED.sub("", text).strip()
+    return parse_message({**message, "timestamp": step.get("timestamp")}, source, strip_injected)
 
 
 def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
@@ -120,7 +115,7 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
     recent: deque[int] = deque(maxlen=_QUEUE_LENGTH)
     for n, step in enumerate(steps):
         text = extract_text(step.get("content") or as_dict(step.get("message")).get("content")).strip()
-        if step.get("operation") == "enqueue" and _clean(text):
+        if step.get("operation") == "enqueue" and strip_injected(text):
             queued[n] = text
             recent.append(n)
         elif recent and (step.get("operation") == "popAll" or step.get("type") in ("user", "attachment", "system")):

@@ -59,3 +59,10 @@ def test_a_file_that_cannot_be_parsed_is_left_alone(sandbox, text):
     done = sandbox.run(MNEMOLOG, "hooks", "install", "codex", CODEX_HOME=str(sandbox.home))
     assert (done.returncode, path.read_text()) == (1, text)
     assert f"{path} is left as it is" in done.stderr
+
+
+def test_hooks_for_both_the_user_and_a_project_get_a_warning(sandbox):
+    assert sandbox.run(MNEMOLOG, "hooks", "install", "codex", cwd=sandbox.home).stderr == ""
+    done = sandbox.run(MNEMOLOG, "hooks", "install", "codex", "--project")
+    assert done.returncode == 0
+    assert f"{sandbox.home}/.codex/hooks.json has hooks, too" in done.stderr
