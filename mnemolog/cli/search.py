@@ -46,6 +46,6 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         for row in rows:
             print_row(*row)
     if not hits and options.user is None:
-        sys.stderr.write("mnemolog: nothing was found; --user says whose memory is searched\n")
+        sys.stderr.write("mnemolog: nothing was found; --user and --agent say whose memory is searched\n")
     warn_of_missing(hits.missing)
     return 0

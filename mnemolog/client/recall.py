@@ -17,6 +17,14 @@ MOST_GIVEN = 100
 """How many memories and messages an answer may name in `given`."""
 _QUERY_END = 5_000
 """Characters that the server reads at each end of a query."""
+_LANGCHAIN_ROLES = {
+    "human": "user",
+    "ai": "assistant",
+    "AIMessageChunk": "assistant",
+    "system": "system",
+    "tool": "tool",
+}
+_LANGCHAIN_FIELDS = ("content", "name", "tool_calls", "tool_call_id")
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +180,8 @@ def _is_media(part: Mapping[str, Any]) -> bool:
 
 
 def _prepare_message(message: Mapping[str, Any], title: str | None) -> Json:
+    if "additional_kwargs" in message and (role := _LANGCHAIN_ROLES.get(str(message.get("type")))):
+        message = {"role": role, **{name: message.get(name) for name in _LANGCHAIN_FIELDS}}
     fields = {name: value for name, value in message.items() if value is not None}
     if title is not None:
         fields.setdefault("title", title)

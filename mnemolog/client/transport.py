@@ -93,6 +93,7 @@ def open_transport(
     if not where:
         message = 'say where the memory is: a folder, Memory("./memory"), or a server by its URL or MNEMOLOG_URL'
         raise Invalid(message)
+    _require_place(where)
     place = os.fspath(where)
     if place.lower().startswith(("http://", "https://")):
         from mnemolog.client.http_transport import HttpTransport
@@ -188,3 +189,10 @@ class FolderTransport:
     async def aclose(self) -> None:
         """Release the folder on another thread, as closing writes to disk."""
         await asyncio.to_thread(self.close)
+
+
+def _require_place(where: object) -> None:
+    """Refuse what is no path or URL. The usual mistake is to hand a `Memory` to a framework's adapter."""
+    if not isinstance(where, str | os.PathLike):
+        message = f"a {type(where).__name__} is no folder or URL; an adapter takes one of these, or an AsyncMemory"
+        raise Invalid(message)

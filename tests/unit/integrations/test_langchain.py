@@ -11,12 +11,13 @@ pytest.importorskip("langchain", reason="pip install '.[langchain]'")
 from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware, PIIMiddleware
 from langchain_core.language_models import BaseChatModel
-from langchain_core.messages import AIMessage
+from langchain_core.messages import AIMessage, HumanMessage, SystemMessage, ToolMessage
 from langchain_core.outputs import ChatGeneration, ChatResult
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.types import Command
 
 from mnemolog import Memory
+from mnemolog.client import Invalid
 from mnemolog.integrations.langchain import MnemologMiddleware
 from tests.support.taking_back import take_back
 
@@ -154,3 +155,18 @@ def test_an_answer_does_not_bring_back_what_was_taken_back_meanwhile(memory, mid
     ask(agent, QUESTION, "two")
     assert memory.conversation("one", user="ann").messages()[-1].withdrawn is is_withdrawn
     assert ("Oslo" not in repr(model.requests[-1])) is is_withdrawn
+
+
+def test_a_synchronous_memory_is_refused_with_what_to_pass_instead(memory):
+    with pytest.raises(Invalid, match="AsyncMemory"):
+        MnemologMiddleware(memory, user="ann")
+
+
+def test_langchains_own_messages_can_be_stored(memory):
+    talk = memory.conversation("chat", user="ann")
+    talk.add_many([SystemMessage("Be brief."), HumanMessage(FACT), call_track(), ToolMessage("Gone", tool_call_id="c")])
+    talk.begin_turn(QUESTION).finish(AIMessage([{"type": "text", "text": "To Oslo."}], id="1"))
+    messages = talk.messages()
+    assert [message.role for message in messages] == ["system", "user", "assistant", "tool", "user", "assistant"]
+    assert [message.text for message in messages] == ["Be brief.", FACT, "", "Gone", QUESTION, "To Oslo."]
+    assert messages[2].metadata["tool_calls"][0]["name"] == "track"

@@ -40,6 +40,7 @@ def test_a_conversation_is_shown_and_its_text_stays_text(run):
         assert last["text"] == "On its way."
         assert "no conversation" in run("conversations", "order", code=1)
         memory.conversation("order", user="ann").add("user", "Hi")
+        assert run("conversations", "--user", "ann", "--last", "1").endswith("\tHi\n")
         assert "--agent" in run("conversations", "order", "--user", "ann", code=1)
 
 
