@@ -12,8 +12,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from pydantic import BaseModel
-
 from mnemolog.cli.erase import wait_for_eraser
 from mnemolog.cli.terminal.options import (
     add_common_options,
@@ -29,7 +27,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import from_text
 from mnemolog.runtime.connection import TenantCalls, connect
 from mnemolog.runtime.settings.settings import Settings
-from mnemolog.service.people_models import PeoplePage, Person, PersonErased, PersonPreview, SpokenIn
+from mnemolog.service.people_models import PeoplePage, Person, PersonCopy, PersonErased, PersonPreview, SpokenIn
 
 _PAGE_PEOPLE = 1_000
 
@@ -49,7 +47,7 @@ async def people(settings: Settings, options: argparse.Namespace) -> int:
                 person = await calls.fetch(Person, "people.get", who)
                 _put(None, _dump_json(_person_as_json(person)) if options.json else _describe_person(person))
             case "export":
-                copy = (await calls.fetch(BaseModel, "people.export", who)).model_dump()
+                copy = (await calls.fetch(PersonCopy, "people.export", who)).model_dump()
                 # The copy is handed over, and these may be other people.
                 _warn_of_similar(copy.pop("similar"), "exported", compared=copy.pop("compared"))
                 _put(options.out, page(copy) if options.text else _dump_json(copy))

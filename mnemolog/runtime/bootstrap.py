@@ -87,12 +87,15 @@ def build_services(backend: Backend) -> Services:
 
 
 class NoIndex:
-    """Takes the place of the search index and its model, which belong to the server."""
+    """Takes the place of the search index and its model, which belong to the server. Every method refuses."""
 
-    def __getattr__(self, name: str) -> NoIndex:
+    model = ""
+    dimension = 0
+
+    def __getattr__(self, name: str) -> Callable[..., NoReturn]:
         return self
 
-    def __call__(self, *_: object) -> NoReturn:
+    def __call__(self, *_: object, **__: object) -> NoReturn:
         """Raise Unavailable."""
         message = "an operator's command cannot search; ask the server"
         raise Unavailable(message)

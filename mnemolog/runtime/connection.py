@@ -12,7 +12,7 @@ import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from typing import Any, NoReturn, Protocol, TypeVar, cast
+from typing import Any, NoReturn, Protocol, TypeVar
 
 from pydantic import BaseModel
 
@@ -66,9 +66,12 @@ class TenantCalls:
     async def fetch(
         self, result: type[_Result], operation: str, arguments: Mapping[str, Any], **options: Any
     ) -> _Result:
-        """Run a use case that returns a `result`."""
-        del result
-        return cast("_Result", await self.run(operation, arguments, **options))
+        """Run a use case that returns a `result`. Raises TypeError if it returns anything else."""
+        returned = await self.run(operation, arguments, **options)
+        if not isinstance(returned, result):
+            message = f"{operation} returns {type(returned).__name__}, not {result.__name__}"
+            raise TypeError(message)
+        return returned
 
 
 @asynccontextmanager
@@ -127,7 +130,7 @@ class _UseCasesHere:
         async def ready() -> Mapping[str, str]:
             return {}
 
-        no_index = cast("Any", NoIndex())
+        no_index = NoIndex()
         backend = Backend(
             settings=settings,
             deployment=deployment(settings),
