@@ -5,6 +5,7 @@ A receipt is returned at once, and its properties wait for the log. So publishin
 
 from __future__ import annotations
 
+import logging
 import time
 import weakref
 from collections.abc import Sequence
@@ -13,6 +14,8 @@ from typing import NamedTuple, Protocol
 from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.records import OutcomeRecord
+
+_log = logging.getLogger(__name__)
 
 
 class Placed(NamedTuple):
@@ -117,9 +120,16 @@ class Expected:
         receipt.heard = self._heard.setdefault(receipt.id, receipt.heard)
 
     def tell(self, record: OutcomeRecord) -> None:
-        """Pass an outcome to the receipts with its id; ignore it if there are none."""
-        if (heard := self._heard.get(record.key)) is not None:
+        """Pass an outcome to the receipts with its id; ignore it if there are none.
+
+        A record that is no outcome is passed over, as the real one and those of other commands may follow it.
+        """
+        if (heard := self._heard.get(record.key)) is None:
+            return
+        try:
             heard.append(decode_outcome(record))
+        except (ValueError, KeyError, TypeError, AttributeError):
+            _log.warning("passed over a record for the command %s, which is no outcome", record.key)
 
 
 def await_all(receipts: Sequence[Receipt], deadline: float) -> None:

@@ -12,7 +12,7 @@ from mnemolog.domain.catalogue import COMMANDS
 from mnemolog.domain.codec import encode_outcome
 from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.outcomes import Accepted, Outcome
-from mnemolog.domain.values.records import Position
+from mnemolog.domain.values.records import OutcomeRecord, Position
 from mnemolog.producers import ABSENT, Away, Invalid, Late, NotPublished, Placed, Publisher, Receipt
 from mnemolog.producers.prepared_commands import PreparedCommand
 from mnemolog.producers.receipt import Expected
@@ -133,6 +133,17 @@ def test_each_of_two_commands_with_one_id_has_its_own_outcome() -> None:
     assert (older.outcome(), newer.outcome()) == (None, accepted(5))
     expected.tell(encode_outcome(accepted(3)))
     assert [one.outcome().source for one in (older, newer)] == [Position(0, 3), Position(0, 5)]  # type: ignore[union-attr]
+
+
+@pytest.mark.parametrize("value", [b"", b"\xff", b"[]", b"{}", b'{"position":7}', b'{"position":"0:1","status":"?"}'])
+def test_a_record_that_is_no_outcome_is_passed_over(value: bytes) -> None:
+    receipt = Receipt("id", Told(Placed("id", "t", 0, 3, 7)))
+    expected = Expected()
+    expected.add(receipt)
+    expected.tell(OutcomeRecord("id", value))
+    assert receipt.outcome() is None
+    expected.tell(encode_outcome(accepted(3)))
+    assert receipt.outcome() == accepted(3)
 
 
 def test_a_command_whose_place_the_broker_has_forgotten_has_the_outcome_of_its_id() -> None:
