@@ -233,6 +233,8 @@ class Erasures(UseCases):
             return report(reason="lag")
         await people.holds.extend(ctx.tenant)
         held = await people.holds.find_records(ctx.tenant)
+        # This comes first, too: the records that still name an owner are deleted as soon as the owner is hidden.
+        counts["usage_logs"] = await self._anonymize_reads(ctx.tenant, list(held))
         left = Records()
         deleted = await people.finder.find_deleted(ctx.tenant)
         counts["hidden_before"] = len(await people.finder.find_erasing(ctx.tenant))
@@ -247,13 +249,16 @@ class Erasures(UseCases):
             counts["owners"] += len(part.owners.keys() - left.owners.keys())
             counts["spaces"] += len((gone & part.spaces) - deleted)
             counts["hidden_before"] += len(gone & deleted)
-        if self.ports.recorder is not None:
-            await asyncio.to_thread(self.ports.recorder.anonymize, ctx.tenant, held)
-        counts["usage_logs"] = await self.ports.use_usage_log(partial(_anonymize_usage, ctx.tenant, list(held)))
+        counts["usage_logs"] += await self._anonymize_reads(ctx.tenant, list(held))
         if not left:
             return report(reason="lag") if waits_for_inbox else report()
         names = [user for user in name_holders(held, left) if ctx.principal.sees(user)]
         return report(reason="hold", left=left.count(), held=names)
+
+    async def _anonymize_reads(self, tenant: str, holders: Sequence[str]) -> int:
+        if self.ports.recorder is not None:
+            await asyncio.to_thread(self.ports.recorder.anonymize, tenant, holders)
+        return await self.ports.use_usage_log(partial(_anonymize_usage, tenant, holders))
 
     async def _find_tenant_edge(self, ctx: Context) -> Extent:
         """Return the present edge, or that of the first call with this idempotency key, which a note keeps."""

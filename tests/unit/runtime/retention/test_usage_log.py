@@ -19,6 +19,7 @@ from mnemolog.runtime.data_folder import FolderFiles
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention import usage_log as module
 from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser, UsageFlusher
+from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.service.read_counter import Recorder
 from tests.doubles.usage import MemoryUsage
 from tests.support import wishes
@@ -153,6 +154,26 @@ def test_an_erased_tenant_leaves_who_read_how_much(data: Path, run: Run) -> None
     keep(data, used(UsageScope(), NOON), used(ANN, NOON), used(ANN, NOON, tenant="bolt"))
     assert "1 usage records" in run("erase", "tenant", "acme").out
     assert [(row["tenant"], len(row["scope"])) for row in shown(run)] == [("acme", 0), ("acme", 0), ("bolt", 2)]
+
+
+def test_a_tenants_erasure_leaves_the_reads_of_its_owners_however_quick_the_eraser_is(
+    data: Path, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bring(data, wishes.add_memory("x", agent="bot", invoker="ann"))
+    decided(run)
+    keep(data, used(ANN, NOON))
+    hide = ErasablePeople.hide
+
+    async def hide_and_erase(people: ErasablePeople, *arguments: Any) -> Any:
+        left = await hide(people, *arguments)
+        usage = FolderFiles(data).usage()
+        await usage.remove(UsageFilter("acme", "bot", "ann"))
+        await usage.close()
+        return left
+
+    monkeypatch.setattr(ErasablePeople, "hide", hide_and_erase)
+    assert "1 usage records" in run("erase", "tenant", "acme").out
+    assert [(row["actor"], row["scope"]) for row in shown(run)] == [("client/a", {})]
 
 
 class Followed:
