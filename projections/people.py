@@ -32,7 +32,6 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.views import keys
 
 _PAGE_ROWS = 500
-_ALL_ROWS = 1 << 30
 _COUNTED = ("memories", "retired", "messages", "spaces", "sessions")
 _INSIDE = {"ordinal", "source", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
 _INSIDE |= {"moved", "original", "kept", "piece", "seen_by", "partly", "unread", "learn", "learner"}
@@ -153,9 +152,16 @@ class StorePeople:
         )
         row = _export_row(session)
         if "extraction_due" in session:
-            due = await self._queries.extractions(tenant, session["space"], 0, _ALL_ROWS)
-            row["extraction"] = "due" if any(other["id"] == session["id"] for other in due.items) else "done"
+            row["extraction"] = "due" if await self._is_extraction_due(tenant, session) else "done"
         return row | {"events": [_export_row(event) for _, _, event in events]}
+
+    async def _is_extraction_due(self, tenant: str, session: Row) -> bool:
+        """Tell whether a session is still in the index of due extractions, where its score is the time it came."""
+        index = keys.index("extractions", tenant)
+        before = session["extraction_due"], keys.session(tenant, "")
+        partition = self._find_partition(session["id"])
+        page = await self._store.page(partition, index, limit=_PAGE_ROWS, after=before)
+        return any(row["id"] == session["id"] for _, _, row in page)
 
     async def _count_people(self, tenant: str, after: str, limit: int, prefix: str) -> Sequence[PersonListed]:
         """Return the next people with the sizes of their indexes, which include hidden rows."""

@@ -94,9 +94,10 @@ class _Changeable(_Row):
 
 
 class ExportedSpace(_Changeable):
-    """A memory space of the person."""
+    """A memory space of the person. If it `was_sent` in an earlier part, this row is only for its sessions."""
 
     id: Id
+    was_sent: bool = False
     description: str | None = None
     llm_model_name: str | None = None
     llm_base_url: str | None = None

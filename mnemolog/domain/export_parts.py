@@ -21,6 +21,7 @@ from mnemolog.domain.export_format import (
     ExportedMemory,
     ExportedMessage,
     ExportedSession,
+    ExportedSpace,
     PersonExport,
     Reading,
     omit_defaults,
@@ -33,6 +34,7 @@ from mnemolog.domain.values.times import from_text
 PART_BYTES = COMMAND_LIMIT // 4
 """A part has at most this size, unless it is a single row."""
 _SLICE_BYTES = COMMAND_LIMIT // 2
+_REQUEST_BYTES = COMMAND_LIMIT * 3 // 4
 _Row = TypeVar("_Row", bound=BaseModel)
 Record = ExportedMemory | ExportedMessage
 
@@ -169,8 +171,15 @@ def split_export(export: PersonExport, on_problem: Callable[[str], None]) -> Ite
         yield PersonExport(user=export.user, spaces=spaces)
     for sessions in _split_rows((part for row in export.sessions for part in _slice_session(row)), PART_BYTES):
         parents = {row.space for row in sessions}
-        spaces = [row for row in export.spaces if row.id in parents]
-        yield PersonExport(user=export.user, spaces=spaces, sessions=sessions)
+        spaces = [
+            ExportedSpace(id=row.id, deduplication_key=row.deduplication_key, was_sent=True)
+            for row in export.spaces
+            if row.id in parents
+        ]
+        if measure(sessions[0]) > _REQUEST_BYTES:
+            on_problem(f"session {sessions[0].id!r}: left out a part, which is too large with its earlier versions")
+        else:
+            yield PersonExport(user=export.user, spaces=spaces, sessions=sessions)
     if export.hold:
         yield PersonExport(user=export.user, hold=export.hold)
 

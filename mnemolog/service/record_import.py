@@ -100,7 +100,8 @@ class RecordPlanner:
         queries = self._ports.queries
         tenant = self._ctx.tenant
         wanted = Filter(invoker=self._user, retired=None)
-        last_memory = last_message = None
+        last_memory: PageEnd | None = None
+        last_message: PageEnd | None = None
         for nth in range(_PASSES):
             before = last_memory
             while memories := await queries.memories(tenant, wanted, 0, _PAGE_ROWS, last_memory):

@@ -70,7 +70,8 @@ class SpacePlanner:
         label = f"memory space {row.id!r}"
         first, *changes = self._list_changes(row, _SPACE_FIELDS, label)
         facts = [first | row.model_dump(include={"deduplication_key"}, exclude_none=True), *changes]
-        is_valid = self._add_write(target, target.space, [{"change": "space", **one} for one in facts], label, "spaces")
+        adds: Kind | None = None if row.was_sent else "spaces"
+        is_valid = self._add_write(target, target.space, [{"change": "space", **one} for one in facts], label, adds)
         self._targets[row.id] = target if is_valid else None
 
     async def _locate_space(self, identifier: str) -> InSpace | None:

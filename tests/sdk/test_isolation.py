@@ -156,6 +156,8 @@ def test_guarantee_8_foreign_ids_are_like_ids_that_never_were(parties: tuple[Par
     for method, route, body in _operations(owner):
         if "{" not in route or "{name}" in route:  # names are anybody's to choose: see `_remembers`
             continue
+        if route == "/people/{user}/import":  # It adds a person of any name: see `test_foreign_credentials`.
+            continue
         foreign = stranger.send(method, _path(route, ids), body)
         unknown = stranger.send(method, _path(route, never), body)
         assert (foreign.status_code, unknown.status_code) == (404, 404), (method, route)

@@ -14,6 +14,7 @@ import pytest
 from mnemolog.client import AsyncMemory, Conflict, Memory, NotAllowed, NotFound
 from mnemolog.client.person_import import Imported
 from mnemolog.domain import export_parts
+from tests.sdk.wire import Http, bearer
 from tests.support.lives import AGENTS, CHATS, Life, assert_same
 
 pytestmark = pytest.mark.sdk
@@ -152,15 +153,18 @@ def test_an_import_forges_nothing_beyond_the_rights_of_its_caller(open_place):
     assert program.memory.get(learned.id) == learned
 
 
-def test_an_extraction_that_is_done_is_not_due_again(open_place):
+@pytest.mark.parametrize("extraction", ["due", "done"])
+def test_an_extraction_stays_due_or_done(small_server, tenant, extraction):
     strategy = {"type": "extract_memories", "trigger": {"eventCount": 1}, "opts": {"softDelete": False}}
     event = {"sequence": 3, "body": {"content": "Hello"}, "type": "message", "emitter": {"type": "user", "id": "ann"}}
     session = {"id": "b", "space": "a", "participants": ["ann"], "lifecycle_strategies": [strategy], "events": [event]}
-    export = {"user": "ann", "spaces": [{"id": "a"}], "sessions": [session | {"extraction": "done"}]}
-    new = open_place()
-    assert new.http.post("/people/anna/import", json={"export": export}).json()["events"] == 1
-    (stored,) = new.memory.export(user="anna")["sessions"]
-    path = f"/api/v2/memory/{stored['space']}/sessions/{stored['id']}/events/"
-    new.http.post(path, json={"body": {"content": "Again"}, "emitter": {"type": "user", "id": "anna"}})
-    (stored,) = new.memory.export(user="anna")["sessions"]
-    assert (stored["extraction"], [event["sequence"] for event in stored["events"]]) == ("done", [3, 4])
+    export = {"user": "ann", "spaces": [{"id": "a"}], "sessions": [session | {"extraction": extraction}]}
+    token = small_server.operate("tokens", "create", "--tenant", tenant)["token"]  # No model does what is due there.
+    with Memory(small_server.url, token=token) as memory, Http(small_server.url, bearer(token)) as http:
+        assert memory.import_person(export, dry_run=True) == Imported(spaces=1, sessions=1, events=1)
+        assert http.send("POST", "/people/anna/import", {"export": export}).json()["events"] == 1
+        (stored,) = memory.export(user="anna")["sessions"]
+        path = f"/api/v2/memory/{stored['space']}/sessions/{stored['id']}/events/"
+        http.send("POST", path, {"body": {"content": "Again"}, "emitter": {"type": "user", "id": "anna"}})
+        (stored,) = memory.export(user="anna")["sessions"]
+    assert (stored["extraction"], [event["sequence"] for event in stored["events"]]) == (extraction, [3, 4])

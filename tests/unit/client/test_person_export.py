@@ -18,6 +18,7 @@ from mnemolog.client import NotFound, Unavailable
 from mnemolog.client.importer import import_items, read_exports
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.errors import Failure, ServiceError
+from tests.support.files import find_files
 from tests.support.lives import assert_same
 
 pytestmark = pytest.mark.unit
@@ -179,6 +180,17 @@ def test_the_shell_moves_a_person_into_a_folder_that_verifies(released_export, t
     assert "4 memories: 4 added" in run("import", str(tmp_path / "ann.json"), "--user", "anna")
     assert json.loads(run("export", "anna"))["hold"]["reason"] == "case 17"
     run("audit", "verify")
+
+
+def test_an_erased_message_of_an_import_leaves_no_byte_of_what_was_learned(released_export, tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(tmp_path, model="hashing") as memory:
+        memory.import_person(released_export)
+        chat = memory.conversation("two", user="ann")
+        chat.delete_message(chat.messages()[0].id)
+    assert find_files(tmp_path, b"Oslo")
+    assert not find_files(tmp_path, b"live in Rome")
+    assert main(["audit", "verify", "--data", str(tmp_path)]) == 0
 
 
 def test_an_import_keeps_corrections_and_revives_nothing_that_was_undone(memory, target, tmp_path):

@@ -35,6 +35,7 @@ FUTURE = "2100-01-01T00:00:00Z"
 EVENT = {"body": {"content": "Hello"}, "emitter": {"type": "agent"}}
 DELETION = {"specversion": "1.0", "id": "1", "source": "x", "type": "memory.delete-memory.v1"}
 TOOL_CALL = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "list_memories", "arguments": {}}}
+EXPORTED = {"id": "{memory}", "agent": "assistant", "content": "Hello", "created": "2020-01-01", "key": "tree"}
 BY_ID = Row(404, 404)
 AUDIT = Row(403, 200)
 ROUTES = {
@@ -71,7 +72,7 @@ ROUTES = {
     "people_list": Row(200, 200),
     "people_show": BY_ID,
     "people_export": BY_ID,
-    "people_import": Row(403, 200, {"export": ANN}),
+    "people_import": Row(403, 200, {"export": ANN | {"memories": [EXPORTED]}}),
     "people_preview": Row(403, 404),
     "people_hold": Row(403, 404, {}),
     "people_release": Row(403, 404),
