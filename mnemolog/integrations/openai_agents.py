@@ -165,7 +165,8 @@ class MnemologSession:
         if self._recalled and any("given" in message for message in batch):
             # The question goes without its text, so that its erasure takes the answer in any case.
             texts = self._recalled.texts | ({self._question_id: None} if self._question_id else {})
-            added = list(await self._memory.send(turns.append(batch, texts, **self._whose)))
+            page = await self._memory.send(turns.append(batch, texts, **self._whose))
+            added = list(page)
         else:
             added = await self._talk.add_many(batch)
         self._question_id = next((new.id for new in reversed(added) if new.role == "user"), self._question_id)
