@@ -294,7 +294,7 @@ class Publisher:
         """Add a memory. Its id is the subject of the fact in the outcome.
 
         `invoker` is the person, and `content` is the text: `Memory` calls them `user` and `text`. `created` is the time
-        at which the fact became known, if that was earlier than now. A `pinned` memory is part of every context.
+        at which the text became known, if that was earlier than now. A `pinned` memory is part of every context.
         """
         part = {"content": content} | set_only(metadata=metadata, created=_format_time(created), pinned=pinned)
         return self._transport.send(wished(memory.AddMemory, {"agent": agent, "invoker": invoker}, [part], key=key))

@@ -107,7 +107,7 @@ class Memory:
         - `metadata` is a JSON object, by which `where=` can select the memory later.
         - `expected` is the version of the memory with that key that you have read, or 0 if there was none. If the
           memory has changed since, Conflict is raised and nothing is written.
-        - `created` is the time at which the fact became known, if that was earlier than now.
+        - `created` is the time at which the text became known, if that was earlier than now.
         - `expires` is the time at which the memory retires by itself.
         - `conversation` names the conversation that led to this write. An undo of that conversation takes the write
           back.

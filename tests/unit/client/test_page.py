@@ -33,7 +33,7 @@ def test_every_program_of_the_page_runs(
         "this memory has version 2 now, and not version 1: read it again, then decide anew",
         "[('Ticket 4711 is about invoices.', 4)]",
         "65 50",
-        "Fact 64",
+        "Note 64",
         "['On its way.', 'Thanks!']",
         "changed Ann is vegetarian. Ann is vegan.",
         "Ann is vegetarian.",
