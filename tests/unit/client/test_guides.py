@@ -44,7 +44,7 @@ NOT_RUN = re.compile(
     re.MULTILINE,
 )
 """The blocks that cannot run on a folder alone. `test_documents.py` checks that their commands parse."""
-NEED_MEANING = {"concepts.md", "recall.md"}
+NEED_MEANING = {"recall.md"}
 READERS_FILES = {
     "secret.txt": "hunter2\n",
     "mem0.json": json.dumps({"results": [{"id": "1", "memory": "Likes tea", "user_id": "bob"}]}),
