@@ -31,15 +31,8 @@ class CacheEntry(Protocol):
     def size(self) -> int:
         """The number of bytes in memory, about."""
 
-    @property
-    def busy(self) -> bool:
-        """Whether work goes on between searches."""
-
     async def is_valid(self) -> bool:
         """Return False if this may hold something that was erased."""
-
-    def close(self) -> None:
-        """Stop all work."""
 
 
 _T = TypeVar("_T", bound=CacheEntry)
@@ -69,10 +62,6 @@ class OwnerCache(Generic[_T]):
         """The number of bytes in memory, about."""
         self._checking: asyncio.Task[None] | None = None
 
-    def list_owners(self) -> list[_T]:
-        """Return all that is kept."""
-        return [entry.owner for entry in list(self._entries.values())]
-
     @asynccontextmanager
     async def use(self, partition: int, scope: Scope, create: Callable[[], _T]) -> AsyncIterator[_T]:
         """Provide what is kept of an owner. Afterwards, make room for what it has grown by."""
@@ -90,8 +79,6 @@ class OwnerCache(Generic[_T]):
             entry.searches -= 1
             if self._entries.get(scope) is entry:
                 self._measure(entry)
-            else:
-                entry.owner.close()
 
     def _measure(self, entry: _Entry[_T]) -> None:
         size = entry.owner.size + _ENTRY_BYTES
@@ -100,9 +87,7 @@ class OwnerCache(Generic[_T]):
             self._drop(next(iter(self._entries)))
 
     def _drop(self, scope: Scope) -> None:
-        entry = self._entries.pop(scope)
-        self.size -= entry.size
-        entry.owner.close()
+        self.size -= self._entries.pop(scope).size
 
     async def _check_all(self) -> None:
         while self._entries:
@@ -125,7 +110,7 @@ class OwnerCache(Generic[_T]):
         return moved
 
     async def _check(self, scope: Scope, entry: _Entry[_T], *, has_moved: bool = True) -> None:
-        entry.idle = 1 if entry.owner.busy else entry.idle + 1
+        entry.idle += 1
         valid = entry.idle <= _IDLE_CHECKS
         if valid and (has_moved or entry.is_suspect):
             entry.is_suspect = entry.searches > 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from mnemolog.domain.ports.search import (
     FoundMemory,
@@ -18,13 +19,17 @@ from mnemolog.domain.ports.search import (
 )
 from mnemolog.domain.ports.storage import Embedder, Scope, Store, Vectors
 from mnemolog.domain.values.ids import partition_of, slot_of
+from mnemolog.projections.embedding.encoding import encode
 from mnemolog.projections.embedding.query_batcher import LazyEncoding, QueryBatcher
 from mnemolog.projections.memory_search import HybridSearch
+from mnemolog.projections.recall.indexed_vectors import IndexedVectors
 from mnemolog.projections.recall.message_search import MessageSearch
 from mnemolog.projections.recall.message_table import MessageTable
+from mnemolog.projections.recall.message_vectors import MessageVectors
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.topic import Topic, read_topic
 from mnemolog.projections.vectors.freshness import WaitIndexed
+from mnemolog.projections.vectors.message_indexer import MessageIndexer, MessageIndexing
 from mnemolog.projections.words.owners import WordSearch
 
 _ALL_TIMES = Period(-(1 << 62), 1 << 62)
@@ -45,17 +50,27 @@ class ScopedSearch:
         wait: float,
         partitions: int = 1,
         cache_bytes: int = 256 << 20,
+        message_vectors: MessageVectors | None = None,
+        indexing: MessageIndexing | None = None,
         behind: Callable[[], str] = lambda: "",
         clock: Callable[[], int] = lambda: time.time_ns() // 1_000,
     ) -> None:
-        """`wait` is how many seconds to wait for the index; `behind` returns why it is not up to date."""
+        """`wait` is how many seconds to wait for the index; `behind` returns why it is not up to date.
+
+        By default the vectors of messages are in the index, too, and this process embeds them.
+        """
+        message_vectors = message_vectors or IndexedVectors(vectors)
+        self._indexing = indexing or MessageIndexer(store, message_vectors, embedder)
+        self._embedder = embedder
         self._behind = behind
         self._queries = QueryBatcher(embedder)
         self._wait = wait
         self._partitions = partitions
         self._words = WordSearch(store, cache_bytes // 4)
         self._memories = HybridSearch(store, vectors, indexed, self._words, wait=wait, clock=clock)
-        self._messages = MessageSearch(store, embedder, wait=wait, cache_bytes=cache_bytes * 3 // 4)
+        self._messages = MessageSearch(
+            store, message_vectors, self._indexing, wait=wait, cache_bytes=cache_bytes * 3 // 4
+        )
 
     async def search(self, scope: Scope, query: str, threshold: float, top: int) -> Sequence[FoundMemory]:
         """Return at most `top` memories with at least this similarity, best first. Raises Unavailable."""
@@ -96,21 +111,22 @@ class ScopedSearch:
     async def advance_index(self, scope: Scope) -> IndexProgress:
         """Have an owner's texts embedded, and wait a few seconds for that. Raises Unavailable if the model does."""
         partition = self._find_partition(scope)
-        messages = await self._messages.advance_index(partition, scope)
+        wait_for_model = partial(asyncio.to_thread, encode, self._embedder, [])
+        messages = await self._messages.advance_index(partition, scope, wait_for_model)
         memories = await self._memories.wait_for_index(partition, scope, self._encode("index"))
         return IndexProgress(messages.total + memories.total, messages.waiting + memories.waiting)
 
     async def wind_down(self) -> None:
         """Embed waiting messages for a moment longer. Call this before a process ends that may have been short."""
-        await self._messages.wind_down()
+        await self._indexing.wind_down(self._wait)
 
     def measure_cache(self) -> int:
         """Return about how many bytes hold the indexes of the owners who were searched lately."""
         return self._words.size + self._messages.size
 
     def count_backlog(self) -> int:
-        """Return how many messages of those owners this process is still going to embed."""
-        return self._messages.count_backlog()
+        """Return how many messages this process is still going to embed."""
+        return self._indexing.count_backlog()
 
     def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet, as far as this process knows, or ""."""

@@ -5,13 +5,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol, TypedDict
 
 from mnemolog.audit.proof.slot_scan import Footprint
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
-from mnemolog.domain.ports.storage import Log, Store
+from mnemolog.domain.ports.storage import Log, PointKind, Store
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.runtime.process.progress_bar import ProgressBar
@@ -62,6 +62,11 @@ class Deployment(Protocol):
 
     def vectors(self) -> StoredVectors:
         """Open the search index that is in use. Raises Unavailable or Corrupt."""
+        ...
+
+    @property
+    def indexed_kinds(self) -> Collection[PointKind]:
+        """What has its vectors in the search index. A folder keeps those of messages in their rows."""
         ...
 
     def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:

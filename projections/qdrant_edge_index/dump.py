@@ -10,7 +10,7 @@ from pathlib import Path
 import qdrant_edge as engine
 
 from mnemolog.domain.ports.audit import StoredPoint
-from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.ports.storage import PointKind, Scope
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.projections.qdrant_edge_index.folder import SHARD, lock_folder
 from mnemolog.projections.vectors.points import OFFSET, OWNER, PARTITION, TENANT, VERSION, make_checkpoint_id, owner
@@ -69,9 +69,9 @@ class EdgeDump:
         """Count the points with these ids."""
         return len(self._shard.retrieve([uuid.UUID(one) for one in identifiers], [VERSION], False))  # noqa: FBT003
 
-    def owner(self, scope: Scope) -> str:
+    def owner(self, scope: Scope, kind: PointKind = "memory") -> str:
         """Return the value by which this index identifies a scope."""
-        return owner(scope)
+        return owner(scope, kind)
 
     async def close(self) -> None:
         """Close the index and release the folder."""

@@ -13,18 +13,21 @@ comes from the log, so an unreadable index is deleted and filled again, never re
 6. Each checkpoint records the number of points. If the folder has another number, it is damaged.
 7. A removed vector is overwritten, in the same record, before it is marked as deleted: the engine alone would leave it
    in its segment. The checkpoint names the vectors to remove, so `open` can finish what a crash interrupted.
+8. The engine cannot overwrite a payload. So token vectors are encrypted with their point's vector, and end with it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import threading
 import time
 import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, cast
 
 import numpy as np
 import qdrant_edge as engine
@@ -53,9 +56,11 @@ from mnemolog.projections.vectors.points import (
     OFFSET,
     OWNER,
     PARTITION,
+    TOKENS,
     VERSION,
     ModelMismatchError,
     cut_through_equals,
+    decode_tokens,
     lower_threshold,
     make_checkpoint_id,
     newest,
@@ -112,7 +117,7 @@ class ReadWriteLock:
 
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from numpy.typing import NDArray
 
@@ -184,10 +189,13 @@ class EdgeVectors:
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index, or None if there is none."""
         with self._state.lock_for_reading():
-            records = self._shard.retrieve([make_checkpoint_id(partition)], [OFFSET], False)  # noqa: FBT003
+            return self._read_checkpoint(partition)
+
+    def _read_checkpoint(self, partition: int) -> int | None:
+        records = self._shard.retrieve([make_checkpoint_id(partition)], [OFFSET], False)  # noqa: FBT003
         return int(records[0].payload[OFFSET]) if records and records[0].payload else None
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
+    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
         """Insert or replace newer points, remove those in `gone`, then move the checkpoint.
 
         If any vector is invalid, nothing is changed.
@@ -197,10 +205,11 @@ class EdgeVectors:
         if self._folder:
             require_disk_space(self._folder)
         with self._writing:
+            self._require_open()
             self._gone.add(removed)
             stored = self._read_versions([*latest, *removed])
             fresh = {
-                key: (payload(point), vector)
+                key: (payload(replace(point, tokens=_apply_cipher(point.tokens, vector))), vector)
                 for key, (point, vector) in latest.items()
                 if key not in self._gone and stored.get(key, -1) < point.version
             }
@@ -210,7 +219,7 @@ class EdgeVectors:
             holds = Inventory(self._holds.points + added - len(doomed), self._holds.batches + 1)
             mark = {
                 PARTITION: partition,
-                OFFSET: checkpoint,
+                OFFSET: (self._read_checkpoint(partition) or 0) if checkpoint is None else checkpoint,
                 POINTS: holds.points,
                 BATCH: holds.batches,
                 DOOMED: [str(key) for key in doomed],
@@ -236,7 +245,7 @@ class EdgeVectors:
 
     async def purge(self, gone: Sequence[str]) -> None:
         """Remove points of a folder's only partition ahead of its checkpoint, and scrub at once."""
-        await self.apply(0, (), gone, await self.checkpoint(0) or 0)
+        await self.apply(0, (), gone, None)
         self._scrubbed = self._clock() - 2 * _SCRUB_SECONDS
         await self.scrub()
 
@@ -271,7 +280,7 @@ class EdgeVectors:
     async def search(
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
     ) -> Sequence[VectorHit]:
-        """Return the `top` nearest points of the scope, or of those points in it whose ids are in `among`.
+        """Return the `top` nearest memories of the scope, or of those in it whose ids are in `among`.
 
         1. Ask for one more than wanted.
         2. If that one is as similar as the last wanted one, the engine has chosen arbitrarily among equals: ask for all
@@ -291,9 +300,7 @@ class EdgeVectors:
     def _search(self, whose: str, query: NDArray[np.float32], top: int, some: set[str] | None) -> list[VectorHit]:
         mine = _make_filter(whose, some)
         with self._state.lock_for_reading():
-            if self._closed:
-                message = "the vector index was closed during the search; try again shortly"
-                raise Unavailable(message)
+            self._require_open()
             hits = self._find_nearest(query, mine, top + 1)
             if cut_through_equals(hits, top):
                 threshold = lower_threshold(hits[top])
@@ -319,9 +326,45 @@ class EdgeVectors:
             for found in self._shard.search(request)
         ]
 
+    def _require_open(self) -> None:
+        if self._closed:
+            message = "the vector index was closed during the search; try again shortly"
+            raise Unavailable(message)
+
+    async def compare_messages(
+        self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
+    ) -> Mapping[str, float]:
+        """Return the ids and cosines of the `top` nearest messages of the scope, best first."""
+        query = engine.Query.Nearest(check_vector(vector, self._dimension).tolist())
+        if top < 1:
+            return {}
+        mine = _make_filter(owner(scope, "message"), among)
+        request = engine.SearchRequest(query=query, limit=top, filter=mine, params=engine.SearchParams(exact=True))
+        with self._state.lock_for_reading():
+            self._require_open()
+            return {str(hit.id): hit.score for hit in self._shard.search(request)}
+
+    async def count_messages(self, scope: Scope) -> int:
+        """Return how many messages of the scope have a point."""
+        with self._state.lock_for_reading():
+            self._require_open()
+            return self._shard.count(engine.CountRequest(filter=_make_filter(owner(scope, "message"))))
+
+    async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
+        """Return the token vectors of those of these messages that have a point."""
+        with self._state.lock_for_reading():
+            self._require_open()
+            records = self._shard.retrieve([uuid.UUID(one) for one in identifiers], [TOKENS], True)  # noqa: FBT003
+        return {
+            str(record.id): _apply_cipher(tokens, cast("list[float]", record.vector))
+            for record in records
+            if (tokens := decode_tokens(record.payload)) is not None
+        }
+
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point."""
         with self._state.lock_for_reading():
+            self._require_open()
             found = self._read_versions([uuid.UUID(identifier) for identifier in identifiers])
         return [identifier for identifier in identifiers if uuid.UUID(identifier) in found]
 
@@ -362,6 +405,14 @@ class _RemovedIds:
             if len(self._since) <= _GONE_IDS and now - self._since[oldest] <= _GONE_SECONDS:
                 break
             del self._since[oldest]
+
+
+def _apply_cipher(tokens: bytes, vector: Sequence[float]) -> bytes:
+    """Encrypt or decrypt token vectors. The key is the signs of the vector, which the engine's scaling keeps."""
+    if not tokens:
+        return tokens
+    stream = hashlib.shake_128(np.packbits(np.asarray(vector) > 0).tobytes()).digest(len(tokens))
+    return (int.from_bytes(tokens) ^ int.from_bytes(stream)).to_bytes(len(tokens))
 
 
 def _make_filter(whose: str, some: Iterable[str] | None = None) -> engine.Filter:

@@ -24,6 +24,7 @@ from mnemolog.projections.embedding.model_files import identify_model
 from mnemolog.projections.vectors.points import OWNER, TENANT, ModelMismatchError
 
 GONE = "gone"
+REQUEST = "request"
 _OLDEST = (1, 17)
 """The first version with both conditional upserts and update-only writes."""
 _SLUG = 80
@@ -212,6 +213,7 @@ async def _create(client: AsyncQdrantClient, wanted: Collection) -> None:
     for name, schema in (
         (TENANT, models.KeywordIndexParams(type=keyword, is_tenant=True)),
         (OWNER, models.KeywordIndexParams(type=keyword)),
+        (REQUEST, models.IntegerIndexParams(type=whole, range=False, lookup=True)),
         (GONE, models.IntegerIndexParams(type=whole, range=True, lookup=False)),
     ):
         require_completed(await client.create_payload_index(wanted.name, name, schema, wait=True))

@@ -8,7 +8,7 @@ from typing import cast
 from qdrant_client import AsyncQdrantClient
 
 from mnemolog.domain.ports.audit import StoredPoint
-from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.ports.storage import PointKind, Scope
 from mnemolog.projections.qdrant_index.client import GONE, Collection, collections, translate_errors
 from mnemolog.projections.vectors.points import OFFSET, OWNER, PARTITION, TENANT, VERSION, make_checkpoint_id, owner
 
@@ -35,7 +35,7 @@ class QdrantDump:
         return int(records[0].payload[OFFSET]) if records and records[0].payload else None
 
     async def points(self) -> AsyncIterator[StoredPoint]:
-        """Yield all points except checkpoints and markers of removed points."""
+        """Yield all points except checkpoints, requests and markers of removed points."""
         for name in await self._list_collections():
             async for point in self._scroll_points(name):
                 yield point
@@ -71,9 +71,9 @@ class QdrantDump:
     async def _list_collections(self) -> Sequence[str]:
         return [one.name for one in await collections(self._client, self._app)] if self._beside else [self._name]
 
-    def owner(self, scope: Scope) -> str:
+    def owner(self, scope: Scope, kind: PointKind = "memory") -> str:
         """Return the value by which this index identifies a scope."""
-        return owner(scope)
+        return owner(scope, kind)
 
     async def close(self) -> None:
         """Close the client."""

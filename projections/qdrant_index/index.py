@@ -11,6 +11,7 @@ every write has a condition, which the server checks:
 5. A search is exact in a scope of up to 100,000 memories. In a larger one it uses the server's approximate index
    (HNSW), unless it is configured to be exact. `recall.py` measures how much that finds.
 6. A search may see part of a batch that is being written; its points have versions.
+7. Gateways ask the workers for the vectors of messages through the collection (`requests.py`).
 """
 
 from __future__ import annotations
@@ -18,12 +19,12 @@ from __future__ import annotations
 import math
 import time
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import groupby
 
 from qdrant_client import AsyncQdrantClient, models
 
-from mnemolog.domain.ports.storage import Point, Scope, VectorHit
+from mnemolog.domain.ports.storage import Point, PointKind, Scope, VectorHit
 from mnemolog.projections.qdrant_index.client import (
     GONE,
     Collection,
@@ -33,14 +34,17 @@ from mnemolog.projections.qdrant_index.client import (
     resolve_collection,
     translate_errors,
 )
+from mnemolog.projections.qdrant_index.requests import RequestQueue
 from mnemolog.projections.vectors.in_memory import check_vector, similarity_of
 from mnemolog.projections.vectors.points import (
     OFFSET,
     OWNER,
     PARTITION,
     TENANT,
+    TOKENS,
     VERSION,
     cut_through_equals,
+    decode_tokens,
     lower_threshold,
     make_checkpoint_id,
     newest,
@@ -86,7 +90,7 @@ class QdrantVectors:
         self._ensured = False
         self._seen: dict[int, int | None] = {}
         self._exact_up_to = exact_up_to
-        self._counted: dict[Scope, tuple[float, int]] = {}
+        self._counted: dict[str, tuple[float, int]] = {}
         self._swept = 0.0
 
     async def checkpoint(self, partition: int) -> int | None:
@@ -106,7 +110,7 @@ class QdrantVectors:
         self._seen[partition] = seen
         return seen
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
+    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
         """Remove the points in `gone`, insert or replace newer ones, then move the checkpoint. Raises Unavailable.
 
         If any vector is invalid, nothing is changed. After an error, some points may be written, but not the
@@ -127,17 +131,19 @@ class QdrantVectors:
             for start in range(0, len(by_version), most):
                 groups = groupby(by_version[start : start + most], lambda each: each[0].version)
                 await self._write([_upsert(version, list(group)) for version, group in groups])
-            await self._write([self._mark(partition, checkpoint)])
+            if checkpoint is not None:
+                await self._write([self._mark(partition, checkpoint)])
             await self._sweep()
         except CollectionMissing:
             self._ensured = False
             raise
-        self._seen[partition] = checkpoint
+        if checkpoint is not None:
+            self._seen[partition] = checkpoint
 
     async def search(
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
     ) -> Sequence[VectorHit]:
-        """Return the `top` nearest points of the scope, or of those with ids in `among`. Raises Unavailable."""
+        """Return the `top` nearest memories of the scope, or of those with ids in `among`. Raises Unavailable."""
         query = check_vector(vector, self._collection.dimension).tolist()
         if top < 1:
             return []
@@ -146,38 +152,69 @@ class QdrantVectors:
             return rank_hits(await self._find_nearest(query, mine, top, exact=False), top)
         hits = await self._find_nearest(query, mine, top + 1)
         if cut_through_equals(hits, top):
-            with translate_errors():
-                members = (await self._client.count(self._collection.name, count_filter=mine, exact=True)).count
+            members = max(await self._count_points(mine), top)
             hits = await self._find_nearest(query, mine, members, lower_threshold(hits[top]))
         return rank_hits(hits, top)
 
+    async def compare_messages(
+        self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
+    ) -> Mapping[str, float]:
+        """Return the ids and cosines of the `top` nearest messages of the scope, best first. Raises Unavailable."""
+        query = check_vector(vector, self._collection.dimension).tolist()
+        if top < 1:
+            return {}
+        exact = among is not None or not await self._is_crowded(scope, "message")
+        points = await self._query_points(query, _make_filter(scope, among, "message"), top, exact=exact, fields=False)
+        return {str(point.id): point.score for point in points}
+
+    async def count_messages(self, scope: Scope) -> int:
+        """Return how many messages of the scope have a point. Raises Unavailable."""
+        return await self._count_points(_make_filter(scope, kind="message"))
+
+    async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
+        """Return the token vectors of those of these messages that have a point. Raises Unavailable."""
+        return {
+            str(record.id): tokens
+            for record in await self._retrieve(identifiers, TOKENS)
+            if (tokens := decode_tokens(record.payload)) is not None
+        }
+
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point, not only the marker of a removed one. Raises Unavailable."""
-        try:
-            with translate_errors():
-                records = await self._client.retrieve(self._collection.name, list(identifiers), [OWNER])
-        except CollectionMissing:
-            return []
-        found = {str(record.id) for record in records if OWNER in (record.payload or {})}
+        found = {
+            str(record.id) for record in await self._retrieve(identifiers, OWNER) if OWNER in (record.payload or {})
+        }
         return [identifier for identifier in identifiers if identifier in found]
 
     async def count(self) -> int:
         """Return the number of points, without markers and checkpoints. Raises Unavailable."""
         empty = models.IsEmptyCondition(is_empty=models.PayloadField(key=OWNER))
-        try:
-            with translate_errors():
-                counted = await self._client.count(
-                    self._collection.name, count_filter=models.Filter(must_not=[empty]), exact=True
-                )
-        except CollectionMissing:
-            return 0
-        return counted.count
+        return await self._count_points(models.Filter(must_not=[empty]))
+
+    @property
+    def requests(self) -> RequestQueue:
+        """The requests for the vectors of messages, in the collection as it was last resolved."""
+        return RequestQueue(self._client, self._collection)
 
     async def close(self) -> None:
         """Close the client. Calling it again does nothing."""
         await self._client.close()
 
-    async def _is_crowded(self, scope: Scope) -> bool:
+    async def _retrieve(self, identifiers: Sequence[str], field: str) -> list[models.Record]:
+        try:
+            with translate_errors():
+                return await self._client.retrieve(self._collection.name, list(identifiers), [field])
+        except CollectionMissing:
+            return []
+
+    async def _count_points(self, wanted: models.Filter, *, exact: bool = True) -> int:
+        try:
+            with translate_errors():
+                return (await self._client.count(self._collection.name, count_filter=wanted, exact=exact)).count
+        except CollectionMissing:
+            return 0
+
+    async def _is_crowded(self, scope: Scope, kind: PointKind = "memory") -> bool:
         """Return whether a scope is too large for an exact search. Its size is cached for a minute.
 
         The filter uses only the owner, whose digest includes the tenant: Qdrant estimates two conditions as if they
@@ -186,23 +223,34 @@ class QdrantVectors:
         if self._exact_up_to == math.inf:
             return False
         now = self._clock()
-        known = self._counted.get(scope)
+        digest = owner(scope, kind)
+        known = self._counted.get(digest)
         if known is None or not 0 <= now - known[0] < _COUNTED_SECONDS:
-            mine = models.FieldCondition(key=OWNER, match=models.MatchValue(value=owner(scope)))
-            whose = models.Filter(must=[mine])
-            try:
-                with translate_errors():
-                    counted = await self._client.count(self._collection.name, count_filter=whose, exact=False)
-            except CollectionMissing:
-                return False
+            mine = models.FieldCondition(key=OWNER, match=models.MatchValue(value=digest))
+            count = await self._count_points(models.Filter(must=[mine]), exact=False)
             if len(self._counted) >= _SCOPES:
                 self._counted.clear()
-            known = self._counted[scope] = (now, counted.count)
+            known = self._counted[digest] = (now, count)
         return known[1] > self._exact_up_to
 
     async def _find_nearest(
         self, query: list[float], mine: models.Filter, limit: int, above: float | None = None, *, exact: bool = True
     ) -> list[VectorHit]:
+        return [
+            VectorHit(str(uuid.UUID(str(point.id))), int((point.payload or {})[VERSION]), similarity_of(point.score))
+            for point in await self._query_points(query, mine, limit, above, exact=exact, fields=[VERSION])
+        ]
+
+    async def _query_points(
+        self,
+        query: list[float],
+        mine: models.Filter,
+        limit: int,
+        above: float | None = None,
+        *,
+        exact: bool,
+        fields: list[str] | bool,
+    ) -> list[models.ScoredPoint]:
         try:
             with translate_errors():
                 found = await self._client.query_points(
@@ -211,15 +259,12 @@ class QdrantVectors:
                     query_filter=mine,
                     search_params=models.SearchParams(exact=exact, hnsw_ef=None if exact else max(BEAM, limit)),
                     limit=limit,
-                    with_payload=[VERSION],
+                    with_payload=fields,
                     score_threshold=above,
                 )
         except CollectionMissing:
             return []  # like an empty collection; the caller notices by its checkpoint
-        return [
-            VectorHit(str(uuid.UUID(str(point.id))), int((point.payload or {})[VERSION]), similarity_of(point.score))
-            for point in found.points
-        ]
+        return found.points
 
     async def _write(self, writes: list[models.UpsertOperation]) -> None:
         with translate_errors():
@@ -282,10 +327,10 @@ def _match_older_version(version: int) -> models.Filter:
     return models.Filter(must=[models.FieldCondition(key=VERSION, range=models.Range(lt=version))])
 
 
-def _make_filter(scope: Scope, among: Sequence[str] | None = None) -> models.Filter:
+def _make_filter(scope: Scope, among: Sequence[str] | None = None, kind: PointKind = "memory") -> models.Filter:
     conditions: list[models.Condition] = [
         models.FieldCondition(key=TENANT, match=models.MatchValue(value=scope.tenant)),
-        models.FieldCondition(key=OWNER, match=models.MatchValue(value=owner(scope))),
+        models.FieldCondition(key=OWNER, match=models.MatchValue(value=owner(scope, kind))),
     ]
     if among is not None:
         conditions.append(models.HasIdCondition(has_id=list(among)))

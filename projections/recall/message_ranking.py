@@ -11,6 +11,7 @@ Neighbours are mixed in at the time of the search, so nothing that is stored of 
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Collection, Mapping, Sequence
 from copy import copy
@@ -20,14 +21,13 @@ from numpy.typing import NDArray
 
 from mnemolog.domain.ports.search import MessageQuestion, Period
 from mnemolog.domain.values.times import DAY
-from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.model_traits import NO_LIMITS, Limits
-from mnemolog.projections.recall.message_table import NEXT, NONE, PREVIOUS, Mask, MessageTable, Places
-from mnemolog.projections.recall.query import weigh_query
+from mnemolog.projections.recall.message_table import NEXT, NONE, PREVIOUS, Mask, MessageTable, select_top
+from mnemolog.projections.recall.message_vectors import Cosines
+from mnemolog.projections.recall.prepared_query import PreparedQuery
 from mnemolog.projections.recall.selection import Evidence, find_best_of_copies, find_relevant, number_copies
 from mnemolog.projections.recall.shared_words import find_rare_words, find_shared_words
 from mnemolog.projections.recall.token_vectors import match_tokens
-from mnemolog.projections.recall.topic import Topic, mark_periods
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.scoring import Scores
 from mnemolog.projections.words.terms import hash_text, normalize_text
@@ -41,26 +41,16 @@ class MessageRanking:
     The table may grow afterwards; the ranking keeps to the messages that it had.
     """
 
-    def __init__(self, table: MessageTable, question: MessageQuestion, topic: Topic, encoding: Encoding | None) -> None:
-        """Without an encoding, only words are used."""
+    def __init__(self, table: MessageTable, query: PreparedQuery, cosines: Cosines | None = None) -> None:
+        """A query with an encoding needs `cosines`."""
+        question, topic, encoding, self._query, words, self._wanted, self._in_period = query
         self._question = question
         self._table = table = copy(table)  # Growing replaces its arrays.
-        encoding = encoding if table.embedded.any() else None
-        self._query = weigh_query(encoding, table.texts) if encoding else None
         self._readable = max(encoding.readable, WEIGHTS.least_readable) if encoding else 0.0
         self._identical = table.hash == hash_text(question.text)
         self._trust = min(len(table) / WEIGHTS.full_priors, 1.0) ** 0.5
         self._recent = table.find_recent(question)
-        self._in_period = mark_periods(table.time, topic.periods)
 
-        words = table.texts.scores(question.text)
-        # One scan serves the weighted query, which ranks, and the plain one, which tells what is relevant.
-        cosines = plain = None
-        if self._query and encoding:
-            needs_plain = question.for_prompt and self._query.vector is not encoding.vector
-            scanned = table.cosines(self._query.vector, *([encoding.vector] if needs_plain else []))
-            cosines = scanned[0]
-            plain = scanned[-1]
         lone = find_lone(table)
         own = score_text(words, cosines, table.embedded, ~self._recent, WEIGHTS.message_meaning * self._readable)
         self._text = standardise(own + self._trust * score_neighbours(table, own, lone))
@@ -68,22 +58,22 @@ class MessageRanking:
         scores = self._text + priors + score_periods(table.time, topic.periods)
         scores += self._trust * score_conversation(table, scores, lone)
 
-        self._wanted = table.select(question)
         self._evidence: Evidence | None = None
         matched = (words > 0) | self._identical | (table.embedded if self._query else False)
         if topic.selects:
             scores += np.ptp(scores) * self._in_period
             matched |= self._in_period
-            self._wanted &= self._in_period | (not question.for_prompt)
+            self._wanted = self._wanted & (self._in_period | (not question.for_prompt))
         elif question.for_prompt and question.threshold != 0:
             is_readable = encoding is not None and encoding.readable >= WEIGHTS.readable
-            self._evidence = gather_evidence(table, question.text, topic.subject, plain if is_readable else None)
+            plain = cosines.plain if cosines and is_readable else None
+            self._evidence = gather_evidence(table, question.text, topic.subject, plain)
         model_limits = encoding.limits if encoding else NO_LIMITS
         self._limits = model_limits if question.threshold is None else Limits(question.threshold, question.threshold)
         self._scores: Scores = np.where(matched, scores, -np.inf)
         # Copies do not take the places of other candidates.
         first_copies, _ = self._merge_copies(np.where(self._find_allowed(()), self._scores, -np.inf))
-        self._candidates = _select_top(first_copies, WEIGHTS.candidates)
+        self._candidates = select_top(first_copies, WEIGHTS.candidates)
 
     def needs_tokens(self) -> list[int]:
         """Return the messages whose token vectors `rescore` uses: the first candidates and their neighbours."""
@@ -120,7 +110,7 @@ class MessageRanking:
         if not self._question.for_prompt and (is_further := np.isfinite(further)).any():
             lowest = scores[np.isfinite(scores)].min()
             scores[is_further] = further[is_further] - max(further.max() - lowest, 0) - _ROUNDING
-        places = _select_top(scores, count)
+        places = select_top(scores, count)
         return list(zip(places.tolist(), scores[places].tolist(), strict=True))
 
     def list_copies(self, places: Sequence[int]) -> list[int]:
@@ -170,18 +160,21 @@ def gather_evidence(table: MessageTable, query: str, subject: Sequence[str], cos
     return Evidence(cosines, shares_word, shares_rare_word, table.find_copies(query), np.where(replies, previous, NONE))
 
 
-def standardise(scores: Scores) -> Scores:
+def standardise(scores: Scores, hidden_variance: float = 0.0) -> Scores:
     """Return how many standard deviations each score is above the mean."""
-    return (scores - scores.mean()) / max(float(scores.std()), _ROUNDING) if len(scores) else scores
+    if not len(scores):
+        return scores
+    centred: Scores = scores - scores.mean()
+    return centred / max(math.sqrt(np.square(centred).mean() + hidden_variance), _ROUNDING)
 
 
-def score_text(words: Scores, cosines: Scores | None, embedded: Mask, counted: Mask, meaning: float) -> Scores:
+def score_text(words: Scores, cosines: Cosines | None, embedded: Mask, counted: Mask, meaning: float) -> Scores:
     """Stage 1. Words stand in for a missing vector. What is not `counted`, such as the question itself, gets 0."""
     scores = np.zeros(len(words))
     scores[counted] = standardise(words[counted])
     if cosines is not None:
         both = counted & embedded
-        scores[both] += meaning * (standardise(cosines[both]) - scores[both])
+        scores[both] += meaning * (standardise(cosines.weighted[both], cosines.hidden_variance) - scores[both])
     return scores
 
 
@@ -238,10 +231,3 @@ def find_lone(table: MessageTable) -> Mask:
     by_person = np.bincount(table.conversation, ~table.by_assistant)[table.conversation]
     lone: Mask = np.where(table.by_assistant, (table.neighbours == NONE).all(axis=0), by_person == 1)
     return lone
-
-
-def _select_top(scores: Scores, count: int) -> Places:
-    """Return the positions of the highest finite scores, best first, the newer of equal ones first."""
-    least = np.partition(scores, -count)[-count] if count < len(scores) else -np.inf
-    places = np.flatnonzero((scores >= least) & np.isfinite(scores))[::-1]
-    return places[np.argsort(-scores[places], kind="stable")[:count]]

@@ -1,13 +1,13 @@
 """Search the messages of one owner.
 
 1. A search waits a moment for the vectors of a few new messages. It never waits for a history to be embedded, and it
-   does not fail with the model: what has no vector is found by its words, and counted.
+   does not fail with the model or the index: what has no vector is found by its words, and counted.
 2. Hits are read from the view, so nothing is shown that was erased during the search.
 """
 
 from __future__ import annotations
 
-import asyncio
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from itertools import islice
@@ -18,7 +18,7 @@ import numpy as np
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import IndexProgress, MessageAnswer, MessageQuestion, RankedMessage
-from mnemolog.domain.ports.storage import Embedder, Scope, Store
+from mnemolog.domain.ports.storage import Scope, Store
 from mnemolog.domain.speech import extract_speech
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.domain.values.errors import Unavailable
@@ -28,65 +28,50 @@ from mnemolog.projections.owner_cache import OwnerCache
 from mnemolog.projections.recall.message_index import MessageIndex
 from mnemolog.projections.recall.message_ranking import MessageRanking
 from mnemolog.projections.recall.message_table import MessageTable
-from mnemolog.projections.recall.message_vectors import MessageVectors
+from mnemolog.projections.recall.message_vectors import MessageVectors, TableVectors
+from mnemolog.projections.recall.prepared_query import prepare_query
 from mnemolog.projections.recall.topic import Topic, read_topic
 from mnemolog.projections.stores.matching import read_metadata
+from mnemolog.projections.vectors.message_indexer import MessageIndexing
+from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
 Rows = dict[int, MessageRow | None]
 """Messages by their position; None for those that may not be shown."""
+WaitForModel = Callable[[], Awaitable[object]]
 
 _MOST_ROWS = 2_000
-_LAST_SECONDS = 1.0
-"""How long a process that ends goes on embedding."""
-_AWAITED_MESSAGES, _INDEXING_WAIT_SECONDS = 64, 2.0
-"""For up to so many messages without a vector, a search waits up to so many seconds."""
+_AWAITED_MESSAGES = 64
+"""A search waits for the vectors of up to so many messages."""
+_INDEXING_WAIT_SECONDS = 2.0
 
 
 class MessageSearch:
     """Belongs to one event loop."""
 
-    def __init__(self, store: Store, embedder: Embedder, *, wait: float, cache_bytes: int) -> None:
+    def __init__(
+        self, store: Store, vectors: MessageVectors, indexing: MessageIndexing, *, wait: float, cache_bytes: int
+    ) -> None:
         """`wait` is the most seconds to wait for vectors."""
         self._store = store
-        self._vectors = MessageVectors(store, embedder)
+        self._vectors = vectors
+        self._indexing = indexing
         self._indexes = OwnerCache[MessageIndex](store, cache_bytes)
         self._wait = min(wait, _INDEXING_WAIT_SECONDS)
-        self._model_wait = wait
 
     @property
     def size(self) -> int:
         """The number of bytes in memory, about."""
         return self._indexes.size
 
-    def count_backlog(self) -> int:
-        """Return how many messages this process is still going to embed."""
-        return sum(index.count_unembedded() for index in self._indexes.list_owners() if index.busy)
-
-    async def advance_index(self, partition: int, scope: Scope) -> IndexProgress:
-        """Embed an owner's messages, and wait a moment for that. Raises what has stopped the embedding."""
+    async def advance_index(self, partition: int, scope: Scope, wait_for_model: WaitForModel) -> IndexProgress:
+        """Have an owner's messages embedded, and wait a moment for that. Raises what has stopped the embedding."""
         async with self._use_index(partition, scope) as index:
             async with index.open_table() as table:
                 if not len(table):
                     return IndexProgress(0, 0)
-            done, _ = await asyncio.wait([index.start_embedding()], timeout=_INDEXING_WAIT_SECONDS)
-            for task in done:
-                if not task.cancelled() and (error := task.result()):
-                    raise error
-            async with index.open_table() as table:
-                if self._vectors.has_model:
-                    await index.load_vectors(table)
-                return IndexProgress(len(table), index.count_unembedded())
-
-    async def wind_down(self) -> None:
-        """If messages are being embedded, wait for the first lot and then a moment, so that each run makes progress."""
-        tasks = [index.start_embedding() for index in self._indexes.list_owners() if index.busy]
-        if not tasks:
-            return
-        first_lot = asyncio.create_task(self._vectors.has_stored.wait())
-        await asyncio.wait([first_lot, *tasks], timeout=self._model_wait, return_when=asyncio.FIRST_COMPLETED)
-        first_lot.cancel()
-        await asyncio.wait(tasks, timeout=min(self._wait, _LAST_SECONDS))
+            await wait_for_model()
+            return await self._wait_for_vectors(index, _INDEXING_WAIT_SECONDS)
 
     async def read_topic(self, partition: int, scope: Scope, question: MessageQuestion) -> Topic:
         """Return what a question is about, among an owner's messages. This needs no model."""
@@ -100,54 +85,70 @@ class MessageSearch:
         async with self._use_index(partition, scope) as index:
             encoding = None
             with suppress(Unavailable, TimeoutError):
-                encoding = await self._wait_for_vectors(index, question, query)
+                encoding = await self._encode_query(index, question, query)
             async with index.open_table() as table:
                 wanted = int(np.count_nonzero(table.select(question)))
                 if not wanted:
                     return MessageAnswer([])
+                ranking = None
                 if encoding is not None:
-                    await index.load_vectors(table)
-                ranking = MessageRanking(table, question, topic, encoding)
-                ranking.rescore(await index.read_tokens(table, ranking.needs_tokens()))
-                missing = wanted if encoding is None else _count_missing(table, question)
-                if not table.embedded.all():
-                    index.start_embedding()
+                    with suppress(Unavailable):
+                        ranking = await _rank_with_vectors(index.vectors, table, question, topic, encoding)
+                missing = wanted if ranking is None else _count_missing(table, question)
+                ranking = ranking or MessageRanking(table, prepare_query(table, question, topic, None))
+                with suppress(Unavailable):  # The next search asks again.
+                    await index.request_vectors(self._indexing)
 
         async def read_rows(places: Sequence[int]) -> Rows:
-            rows = await self._read_rows(partition, scope, index.make_keys(table, places), question.where)
-            return dict(zip(places, rows, strict=True))
+            row_keys = [keys.message(scope.tenant, table.ids[place]) for place in places]
+            return dict(zip(places, await self._read_rows(partition, scope, row_keys, question.where), strict=True))
 
         return MessageAnswer(await _collect_hits(ranking, question.limit, read_rows), missing)
 
     def _use_index(self, partition: int, scope: Scope) -> AbstractAsyncContextManager[MessageIndex]:
         return self._indexes.use(partition, scope, lambda: MessageIndex(self._store, self._vectors, partition, scope))
 
-    async def _wait_for_vectors(
+    async def _encode_query(
         self, index: MessageIndex, question: MessageQuestion, query: LazyEncoding
     ) -> Encoding | None:
         """Return the query's encoding, once a few new messages are embedded; None if it has nothing to compare with."""
         async with index.open_table() as table:
-            if not table.select(question).any() or (
-                len(table) > _AWAITED_MESSAGES and not await index.has_vectors(table)
-            ):
+            if not table.select(question).any():
+                return None
+            if len(table) > _AWAITED_MESSAGES and not await index.vectors.has_any():
                 return None
             missing = _count_missing(table, question)
         encoding = await query.get()
         index.remember_query(query.text, encoding)
-        await self._vectors.wait_for_model()
         if missing:
-            async with index.open_table() as table:
-                await index.load_vectors(table)
-                backlog = np.count_nonzero(~table.embedded)
-            if 0 < backlog <= _AWAITED_MESSAGES:
-                await asyncio.wait([index.start_embedding()], timeout=self._wait)
+            with suppress(Unavailable):  # The vectors that there are still serve.
+                await self._wait_for_vectors(index, self._wait, question)
         return encoding
 
+    async def _wait_for_vectors(
+        self, index: MessageIndex, seconds: float, question: MessageQuestion | None = None
+    ) -> IndexProgress:
+        """Ask for the missing vectors and wait for them. For a question, wait only for a few, and only for its own."""
+        deadline = time.monotonic() + seconds
+        has_asked = False
+        while True:
+            async with index.open_table() as table:
+                await index.vectors.find_embedded()
+                progress = IndexProgress(len(table), int(np.count_nonzero(~table.embedded)))
+                if question and (progress.waiting > _AWAITED_MESSAGES or not _count_missing(table, question)):
+                    return progress
+                if not progress.waiting or time.monotonic() >= deadline:
+                    return progress
+                if not has_asked:
+                    await index.request_vectors(self._indexing)
+                    has_asked = True
+            await self._indexing.wait(index.scope, deadline - time.monotonic())
+
     async def _read_rows(
-        self, partition: int, scope: Scope, keys: list[str], where: Condition | None
+        self, partition: int, scope: Scope, row_keys: list[str], where: Condition | None
     ) -> list[MessageRow | None]:
         """Return the messages with their speech as content; None for those that may not be shown."""
-        if not keys:
+        if not row_keys:
             return []
         hiding = await erased_owners(self._store, [partition], scope.tenant)
         return [
@@ -157,8 +158,20 @@ class MessageSearch:
             and not row.get("withdrawn")
             and (where is None or where.holds(read_metadata(row)))
             else None
-            for row in await self._store.rows(partition, keys)
+            for row in await self._store.rows(partition, row_keys)
         ]
+
+
+async def _rank_with_vectors(
+    vectors: TableVectors, table: MessageTable, question: MessageQuestion, topic: Topic, encoding: Encoding
+) -> MessageRanking:
+    """Rank an open table by words and meaning. Raises Unavailable."""
+    await vectors.find_embedded()
+    query = prepare_query(table, question, topic, encoding)
+    ranking = MessageRanking(table, query, await vectors.compare(query) if query.weighted else None)
+    if places := [place for place in ranking.needs_tokens() if table.embedded[place]]:
+        ranking.rescore(await vectors.read_tokens(places))
+    return ranking
 
 
 async def _collect_hits(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from operator import itemgetter
-from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -15,7 +14,7 @@ from mnemolog.domain.speech import extract_speech
 from mnemolog.projections.recall.query import fold_text
 from mnemolog.projections.recall.wording import QUESTION_MARKS
 from mnemolog.projections.words.blocks import Fields
-from mnemolog.projections.words.scoring import TermIndex, make_postings
+from mnemolog.projections.words.scoring import Scores, TermIndex, make_postings
 from mnemolog.projections.words.terms import hash_text
 
 Mask = NDArray[np.bool_]
@@ -24,9 +23,6 @@ Places = NDArray[np.intp]
 NONE = -1
 PREVIOUS, NEXT = 0, 2
 _ROW_BYTES = 200
-_LARGEST_CODE = 127
-_SCANNED_NUMBERS = 1 << 16
-"""Numbers of vectors that are widened to floats at once, so that they stay in the processor's cache."""
 _COLUMNS = ("number", "time", "length", "hash", "folded_hash", "by_assistant", "asks")
 
 
@@ -66,13 +62,6 @@ def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
     return {**columns, **lists, "last_numbers": last_numbers}, texts
 
 
-def quantise_vectors(vectors: NDArray[Any]) -> tuple[NDArray[np.int8], NDArray[np.float32]]:
-    """Return vectors with a byte for each number, and for each vector the factor that restores it."""
-    floats = vectors.astype(np.float32)
-    scales = np.abs(floats).max(axis=1, initial=np.finfo(np.float16).tiny) / np.float32(_LARGEST_CODE)
-    return np.rint(floats / scales[:, None]).astype(np.int8), scales
-
-
 class MessageTable:
     """The messages that have speech, in the order in which they were stored."""
 
@@ -89,8 +78,6 @@ class MessageTable:
         """The same for a speaker's texts that differ only in case and spacing. All but the first are a repeat."""
         self.neighbours: Places = np.zeros((4, 0), np.intp)
         """The position of each one's previous message, the one before it, the next and the one after, or NONE."""
-        self._codes = np.zeros((0, 0), np.int8)
-        self._scales = np.zeros(0, np.float32)
         self._last_number: dict[str, int] = {}
         self._append_columns(blocks)
 
@@ -101,7 +88,7 @@ class MessageTable:
     @property
     def size(self) -> int:
         """The number of bytes in memory, about."""
-        return self.texts.size + self._codes.nbytes + _ROW_BYTES * len(self)
+        return self.texts.size + _ROW_BYTES * len(self)
 
     def extend(self, rows: Sequence[Row]) -> None:
         """Add newer messages of any role. Another thread may do it while nobody reads."""
@@ -155,34 +142,6 @@ class MessageTable:
         same: Mask = (self.folded_hash == hash_text(fold_text(text))) | (self.hash == hash_text(text))
         return same
 
-    def set_vectors(self, places: Sequence[int] | slice, codes: NDArray[np.int8], scales: NDArray[np.float32]) -> None:
-        """Set the vectors of some messages to a result of `quantise_vectors`."""
-        known, dimension = self._codes.shape
-        if known < len(self):
-            room = len(self) * 9 // 8  # with some to spare, or each new message would copy them all
-            grown = np.zeros((room, codes.shape[1]), np.int8)
-            grown[:known, :dimension] = self._codes
-            self._codes, self._scales = grown, np.pad(self._scales, (0, room - known))
-        self._codes[places], self._scales[places] = codes, scales
-        self.embedded[places] = True
-
-    def get_vectors(self, places: slice) -> Fields:
-        """Return what a block keeps of the vectors of consecutive messages."""
-        return {"codes": self._codes[places], "scales": self._scales[places]}
-
-    def cosines(self, *vectors: Sequence[float]) -> NDArray[np.float64]:
-        """Return for each vector of length 1 its cosine with each message; 0 for those that are not embedded."""
-        queries = np.array(vectors, np.float32)[:, None]
-        cosines = np.zeros((len(vectors), len(self)))
-        known = min(len(self._codes), len(self))
-        step = max(_SCANNED_NUMBERS // queries.shape[-1], 1)
-        for start in range(0, known, step):
-            rows = slice(start, min(start + step, known))
-            # A matrix product would take all cores.
-            cosines[:, rows] = np.vecdot(self._codes[rows].astype(np.float32), queries)
-        cosines[:, :known] *= self._scales[:known]
-        return cosines
-
     def select(self, question: MessageQuestion) -> Mask:
         """Return which messages a question is about."""
         wanted = ~self.find_recent(question)
@@ -201,6 +160,13 @@ class MessageTable:
         recent: Mask = self.number > self._last_number[question.ongoing] - question.skip_last
         recent &= self.conversation == self.conversations[question.ongoing]
         return recent
+
+
+def select_top(scores: Scores, count: int) -> Places:
+    """Return the positions of the highest finite scores, best first, the newer of equal ones first."""
+    least = np.partition(scores, -count)[-count] if count < len(scores) else -np.inf
+    places = np.flatnonzero((scores >= least) & np.isfinite(scores))[::-1]
+    return places[np.argsort(-scores[places], kind="stable")[:count]]
 
 
 def _assign_number(numbers: dict[str, int], name: str) -> int:

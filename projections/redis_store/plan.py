@@ -4,7 +4,7 @@
    member, whatever has changed before it.
 2. One more sorted set, the directory, has the names of all indexes. A name may contain callers' texts, so it goes with
    the last row of its index.
-3. `Drop` deletes the row, its attachments, its places and the blocks that cover them. The files of Redis contain the
+3. `Drop` deletes the row, its places and the blocks that cover them. The files of Redis contain the
    row until they are rewritten, which `files.py` takes care of.
 """
 
@@ -81,10 +81,6 @@ class PartitionKeys:
         """Return the key of an index."""
         return f"{self.prefix}i:{name}"
 
-    def attachments(self, key: str) -> str:
-        """Return the key of the hash with a row's attachments."""
-        return f"{self.prefix}a:{key}"
-
     def blocks(self, index: str) -> str:
         """Return the key of the hash with the blocks of an index."""
         return f"{self.prefix}b:{index}"
@@ -139,7 +135,7 @@ class Plan:
         written = list[str | bytes]()
         for key, row in self._rows.items():
             if row.fields is None:
-                dropped += (prefix + key, names.attachments(key))
+                dropped.append(prefix + key)
             else:
                 written += (prefix + key, pack_row(key, row.fields, row.places))
         yield from _split(("UNLINK",), dropped)

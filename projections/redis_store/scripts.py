@@ -1,4 +1,4 @@
-"""The Lua scripts that read the views. Only those for attachments and blocks write.
+"""The Lua scripts that read the views. Only that for blocks writes.
 
 Each returns the checkpoint together with its data, in one round trip and from a single state between two batches. Keys
 that are not declared in `KEYS` belong to the same partition, so they are in the same slot.
@@ -31,22 +31,6 @@ end
 return found
 """)
 """KEYS checkpoint, rows; ARGV `places` for each row whose fields are not needed -> checkpoint, rows."""
-
-ATTACH = _make_script("""
-if at == ARGV[1] then return {at} end
-for n = 2, #KEYS, 2 do
-  if redis.call('EXISTS', KEYS[n]) == 1 then redis.call('HSET', KEYS[n + 1], ARGV[n], ARGV[n + 1]) end
-end
-return {at}
-""")
-"""KEYS checkpoint, each row and its attachments; ARGV the mark of discarded views, names and values -> checkpoint."""
-
-ATTACHMENTS = _make_script("""
-local found = {at}
-for n = 2, #KEYS do found[n] = redis.call('HGET', KEYS[n], ARGV[1]) end
-return found
-""")
-"""KEYS checkpoint, the attachments of rows; ARGV a name -> checkpoint, values."""
 
 PUT_BLOCK = _make_script(f"""{QUEUE}
 local rows = tonumber(ARGV[6])

@@ -34,8 +34,6 @@ from mnemolog.projections.redis_store.fitness import FitnessCheck
 from mnemolog.projections.redis_store.packing import pack_member, pack_name, stem_of, unpack_fields, unpack_member
 from mnemolog.projections.redis_store.plan import PartitionKeys, Plan
 from mnemolog.projections.redis_store.scripts import (
-    ATTACH,
-    ATTACHMENTS,
     BLOCKS,
     COUNT,
     NAMES,
@@ -165,18 +163,6 @@ class RedisStore:
         async with self._wire.link(names.checkpoint) as link:
             await redis_discard.discard(link, names)
 
-    async def attach(self, partition: int, attachments: Sequence[tuple[str, str, bytes]]) -> None:
-        """Keep bytes with the rows that exist."""
-
-        async def ask(names: PartitionKeys) -> Any:
-            keys = [one for key, _, _ in attachments for one in (names.row(key), names.attachments(key))]
-            values: list[str | bytes] = [text_of(redis_discard.DISCARDED)]
-            for _, name, value in attachments:
-                values += (name, value)
-            return await self._wire.run(ATTACH, [names.checkpoint, *keys], *values)
-
-        await self._read(partition, ask)
-
     async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
         """Keep bytes for consecutive rows, if all of them still exist."""
         bounds = (b"[" + pack_member(span.first, "", ""), b"(" + pack_member(span.last + 1, "", ""))
@@ -282,14 +268,6 @@ class RedisStore:
 
         _, (found,) = await self._read(partition, ask)
         return [int(offset) for offset in found]
-
-    async def attachments(self, partition: int, name: str, keys: Sequence[str]) -> Sequence[bytes | None]:
-        """Return the attachment with this name of each row, or None."""
-
-        async def ask(names: PartitionKeys) -> Any:
-            return await self._wire.run(ATTACHMENTS, [names.checkpoint, *map(names.attachments, keys)], name)
-
-        return (await self._read(partition, ask))[1]
 
     async def blocks(
         self, partition: int, index: str, name: str, *, start: int = 0, limit: int

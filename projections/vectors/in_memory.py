@@ -20,17 +20,18 @@ import numpy as np
 from mnemolog.domain.ports.storage import VectorHit
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from numpy.typing import NDArray
 
-    from mnemolog.domain.ports.storage import Point, Scope
+    from mnemolog.domain.ports.storage import Point, PointKind, Scope
 
 
 class _StoredVector(NamedTuple):
     version: int
-    scope: Scope
+    owner: tuple[Scope, PointKind]
     vector: NDArray[np.float32]
+    tokens: bytes
 
 
 def check_vector(vector: Sequence[float], dimension: int) -> NDArray[np.float32]:
@@ -69,7 +70,7 @@ class InMemoryVectors:
 
     def _forget(self) -> None:
         self._points: dict[str, _StoredVector] = {}
-        self._scopes: dict[Scope, set[str]] = {}
+        self._scopes: dict[tuple[Scope, PointKind], set[str]] = {}
         self._gone: set[str] = set()
         self._checkpoints: dict[int, int] = {}
 
@@ -78,7 +79,7 @@ class InMemoryVectors:
         with self._lock:
             return self._checkpoints.get(partition)
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
+    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
         """Insert or replace newer points, remove those in `gone`, and move the checkpoint.
 
         If any vector is invalid, nothing is changed.
@@ -90,43 +91,71 @@ class InMemoryVectors:
                 self._upsert(point, vector)
             for identifier in gone:
                 self._remove(identifier)
-            self._checkpoints[partition] = checkpoint
+            if checkpoint is not None:
+                self._checkpoints[partition] = checkpoint
 
     def _upsert(self, point: Point, vector: NDArray[np.float32]) -> None:
         stored = self._points.get(point.id)
         if point.id in self._gone or (stored is not None and stored.version >= point.version):
             return
         self._remove(point.id)
-        self._points[point.id] = _StoredVector(point.version, point.scope, _normalise_vector(vector))
-        self._scopes.setdefault(point.scope, set()).add(point.id)
+        owner = (point.scope, point.kind)
+        self._points[point.id] = _StoredVector(point.version, owner, _normalise_vector(vector), point.tokens)
+        self._scopes.setdefault(owner, set()).add(point.id)
 
     def _remove(self, identifier: str) -> None:
         stored = self._points.pop(identifier, None)
         if stored is None:
             return
-        members = self._scopes[stored.scope]
+        members = self._scopes[stored.owner]
         members.discard(identifier)
         if not members:
-            del self._scopes[stored.scope]
+            del self._scopes[stored.owner]
 
     async def search(
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
     ) -> Sequence[VectorHit]:
-        """Return the `top` nearest points of the scope: best first, equal similarities by id."""
+        """Return the `top` nearest memories of the scope: best first, equal similarities by id."""
+        hits = [
+            hit._replace(similarity=similarity_of(hit.similarity)) for hit in self._scan(scope, "memory", vector, among)
+        ]
+        return sorted(hits, key=lambda hit: (-hit.similarity, hit.id))[: max(0, top)]
+
+    async def compare_messages(
+        self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
+    ) -> Mapping[str, float]:
+        """Return the ids and cosines of the `top` nearest messages of the scope, best first."""
+        hits = sorted(self._scan(scope, "message", vector, among), key=lambda hit: (-hit.similarity, hit.id))
+        return {hit.id: hit.similarity for hit in hits[: max(0, top)]}
+
+    def _scan(
+        self, scope: Scope, kind: PointKind, vector: Sequence[float], among: Sequence[str] | None
+    ) -> list[VectorHit]:
+        """Return the points of a scope with their cosines, which may be negative."""
         query = _normalise_vector(check_vector(vector, self._dimension))
         with self._lock:
-            members = self._scopes.get(scope, set())
+            members = self._scopes.get((scope, kind), set())
             some = members if among is None else members.intersection(among)
             found = [(identifier, self._points[identifier]) for identifier in some]
         if not found:
             return []
         # No matrix product: BLAS may round equal rows differently, depending on their position.
         cosines = (np.stack([stored.vector for _, stored in found]) * query).sum(axis=1, dtype=np.float64)
-        hits = [
-            VectorHit(identifier, stored.version, similarity_of(float(cosine)))
+        return [
+            VectorHit(identifier, stored.version, float(cosine))
             for (identifier, stored), cosine in zip(found, cosines, strict=True)
         ]
-        return sorted(hits, key=lambda hit: (-hit.similarity, hit.id))[: max(0, top)]
+
+    async def count_messages(self, scope: Scope) -> int:
+        """Return how many messages of the scope have a point."""
+        with self._lock:
+            return len(self._scopes.get((scope, "message"), ()))
+
+    async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
+        """Return the token vectors of those of these messages that have a point."""
+        with self._lock:
+            points = {one: self._points[one] for one in identifiers if one in self._points}
+        return {identifier: point.tokens for identifier, point in points.items() if point.owner[1] == "message"}
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point."""

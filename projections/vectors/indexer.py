@@ -11,6 +11,7 @@
 5. Facts that change no memory move the stored checkpoint only now and then. Reading them again after a crash does no
    harm.
 6. Points have the version of the fact that set the text, so a late write cannot replace a newer one.
+7. The points of erased messages are removed here, too. `MessageIndexer` makes them.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from concurrent.futures import Executor
 from typing import NamedTuple, TypeVar
 
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryErased, MemoryUpdated
+from mnemolog.domain.aggregates.message import MessageErased, message_of
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.storage import (
     EMBEDDED,
@@ -132,7 +134,7 @@ class Indexer:
         if not self.behind:
             return 0
         read = await self._log.facts(self._partition, self.offset, BATCH)
-        records = _take_within([record for record in read if record.offset < end], _BATCH_CHARACTERS, _work)
+        records = take_within([record for record in read if record.offset < end], _BATCH_CHARACTERS, _work)
         if not records:
             if read or await self._has_only_markers(self.offset, end):
                 self.offset = end
@@ -157,7 +159,7 @@ class Indexer:
         points += [self._ahead[one.id] for one in wanted if self._is_ahead(one)]
         self.offset = records[-1].offset + 1
         # Move the checkpoint even without points: a search may wait for a text that is gone or cannot be embedded.
-        if any(map(_is_about_memory, records)) or self.offset - self._stored > _CHECKPOINT_EVERY:
+        if gone or any(map(_is_about_memory, records)) or self.offset - self._stored > _CHECKPOINT_EVERY:
             await self._vectors.apply(self._partition, points, sorted(gone), self.offset)
             self._stored = self.offset
         for identifier in gone | {one.id for one in wanted if self._is_ahead(one)}:
@@ -268,7 +270,7 @@ class Indexer:
             most = self._room.texts()
             if most < 1:
                 return None
-            lot = _take_within(rest[:most], _LOT_CHARACTERS, lambda one: len(one.text))
+            lot = take_within(rest[:most], _LOT_CHARACTERS, lambda one: len(one.text))
             rest = rest[len(lot) :]
             found = await self._embed_lot(lot, between)
             if found is None:
@@ -312,7 +314,7 @@ class Indexer:
         return await asyncio.get_running_loop().run_in_executor(self._room.threads, advance, steps)
 
 
-def _take_within(items: Sequence[_Sized], most: int, size: Callable[[_Sized], int]) -> list[_Sized]:
+def take_within(items: Sequence[_Sized], most: int, size: Callable[[_Sized], int]) -> list[_Sized]:
     """Return the first items whose sizes add up to at most `most`, but at least one."""
     taken: list[_Sized] = []
     for item in items:
@@ -344,11 +346,13 @@ def _take_few_per_owner(texts: Iterable[_Text]) -> list[_Text]:
 
 
 def changes(records: Sequence[FactRecord]) -> tuple[dict[str, tuple[str, int, str]], set[str]]:
-    """Return the texts to embed, as id → (tenant, version, text), and the ids of removed memories."""
+    """Return the texts to embed, as id → (tenant, version, text), and the ids of removed memories and messages."""
     texts: dict[str, tuple[str, int, str]] = {}
     gone: set[str] = set()
     for record in records:
-        if record.key == CONTROL_KEY or record.value is None or "/memory/" not in record.headers["stream"]:
+        if record.key == CONTROL_KEY or record.value is None:
+            continue
+        if "/memory/" not in record.headers["stream"] and record.headers["ce_type"] != MessageErased.TYPE:
             continue
         fact = decode_fact(record, linked=False)
         identifier = own_id(fact.stream)
@@ -358,6 +362,10 @@ def changes(records: Sequence[FactRecord]) -> tuple[dict[str, tuple[str, int, st
         elif isinstance(fact.payload, MemoryDeleted | MemoryErased):
             texts.pop(identifier, None)
             gone.add(identifier)
+        elif isinstance(fact.payload, MessageErased):
+            gone.update(
+                message_of(taken.subject) for taken in fact.payload.took if taken.subject.startswith("message/")
+            )
     return texts, gone
 
 

@@ -1,6 +1,7 @@
 """What the two Qdrant indexes, in this process and on a server, share: the payload of a point, and the order of hits.
 
 1. A point has its tenant, its owner as a digest, and the version of its text. It names no agent and no invoker.
+   An owner's messages have another digest than the memories, and their token vectors in the payload.
 2. A partition's checkpoint is a reserved point, with an id that no memory has.
 3. Among hits of equal similarity, the smallest ids come first. An engine chooses arbitrarily among equals, so if the
    limit separates equal hits, all of them are asked for.
@@ -8,21 +9,23 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import uuid
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any
 
 import numpy as np
 
-from mnemolog.domain.ports.storage import Point, Scope, VectorHit
+from mnemolog.domain.ports.storage import Point, PointKind, Scope, VectorHit
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.ids import length_prefixed
 from mnemolog.projections.vectors.in_memory import check_vector
 
 TENANT, OWNER, VERSION = "tenant", "owner", "version"
 PARTITION, OFFSET = "partition", "offset"
+TOKENS = "tokens"
 _RESERVED = uuid.UUID("6f1c8a0e-94f5-5d7b-8f33-76656374726f")
 
 
@@ -36,14 +39,20 @@ def make_checkpoint_id(partition: int) -> uuid.UUID:
     return uuid.uuid5(_RESERVED, str(partition))
 
 
-def owner(scope: Scope) -> str:
+def owner(scope: Scope, kind: PointKind = "memory") -> str:
     """Return a scope as one keyword: a digest, so that the engine's files contain no agent and no invoker."""
-    return hashlib.sha256(length_prefixed((scope.tenant, scope.agent, scope.invoker))).hexdigest()
+    return hashlib.sha256(length_prefixed(scope if kind == "memory" else (*scope, kind))).hexdigest()
 
 
 def payload(point: Point) -> dict[str, Any]:
     """Return the payload of a point."""
-    return {TENANT: point.scope.tenant, OWNER: owner(point.scope), VERSION: point.version}
+    fields = {TENANT: point.scope.tenant, OWNER: owner(point.scope, point.kind), VERSION: point.version}
+    return fields | {TOKENS: base64.b64encode(point.tokens).decode()} if point.kind == "message" else fields
+
+
+def decode_tokens(fields: Mapping[str, Any] | None) -> bytes | None:
+    """Return the token vectors in a payload; None if it is not a message's."""
+    return base64.b64decode(fields[TOKENS]) if fields and TOKENS in fields else None
 
 
 def newest(points: Sequence[Point], dimension: int) -> dict[uuid.UUID, tuple[Point, list[float]]]:

@@ -142,8 +142,6 @@ class _Memories:
 class _Owner:
     """Keeps one owner's memories up to date."""
 
-    busy = False
-
     def __init__(self, store: Store, partition: int, scope: Scope) -> None:
         self._store = store
         self._partition = partition
@@ -214,9 +212,6 @@ class _Owner:
         """The number of bytes in memory, about."""
         memories = self._memories
         return memories.texts.size + memories.metadata.size
-
-    def close(self) -> None:
-        """Do nothing: no work is under way between searches."""
 
 
 class WordSearch:

@@ -36,7 +36,12 @@ def point(n: int, version: int = 0, scope: Scope = SCOPE, seed: int | None = Non
     return Point(identifier(n), version, scope, vector(n if seed is None else seed))
 
 
-def apply(vectors: Vectors, points: Sequence[Point] = (), gone: Sequence[str] = (), checkpoint: int = 1) -> None:
+def message(n: int, scope: Scope = SCOPE, tokens: bytes = b"") -> Point:
+    """Return the n-th point as a message's."""
+    return Point(identifier(n), 0, scope, vector(n), "message", tokens)
+
+
+def apply(vectors: Vectors, points: Sequence[Point] = (), gone: Sequence[str] = (), checkpoint: int | None = 1) -> None:
     """Apply a batch to partition 0."""
     asyncio.run(vectors.apply(0, points, gone, checkpoint))
 

@@ -20,7 +20,9 @@ from mnemolog.projections.projector import Projector, project
 from mnemolog.projections.qdrant_index.client import Collection, drop_others, prepare
 from mnemolog.projections.qdrant_index.dump import QdrantDump
 from mnemolog.projections.qdrant_index.index import QdrantVectors
+from mnemolog.projections.recall.indexed_vectors import IndexedVectors
 from mnemolog.projections.vectors.indexer import Indexer
+from mnemolog.projections.vectors.message_indexer import EmbeddingRequest, MessageIndexer
 from mnemolog.projections.vectors.points import OWNER, TENANT, VERSION
 from tests.doubles.store import MemoryStore
 from tests.support import qdrants
@@ -45,6 +47,7 @@ class Remembered:
 
     def __init__(self, shared: qdrants.OwnLoop) -> None:
         self.told, store = Told(41, 1), MemoryStore()
+        self._messages = MessageIndexer(store, IndexedVectors(shared.inner), EMBEDDER)
         self._projector = Projector(self.told.log, store)
         self._indexer = Indexer(self.told.log, store, shared.inner, EMBEDDER)
 
@@ -59,6 +62,12 @@ class Remembered:
         async for page in pages(self.told.log, 0):
             folded.take_records(page)
         return {0: memories(folded)}
+
+    async def embed_messages(self, wanted: dict[int, Memories]) -> None:
+        """Have each of these messages embedded, as if its owner were searched."""
+        for identifier, scope in wanted[0].messages.items():
+            await self._messages.request(EmbeddingRequest(0, scope.tenant, identifier, 1), {})
+            await self._messages.wait(scope, 60)
 
 
 async def put(client: AsyncQdrantClient, name: str, point: StoredPoint) -> None:
@@ -143,3 +152,36 @@ def test_what_changes_meanwhile_is_no_difference(shared: qdrants.OwnLoop) -> Non
         return found.said
 
     assert shared.run(differences()) == []
+
+
+def test_guarantee_7_the_points_of_messages_follow_every_erasure_and_an_audit_knows_them(shared) -> None:
+    """Those that come after the fold are no difference. One of another owner is, and so is one that has stayed."""
+
+    async def story() -> None:
+        remembered, dump = Remembered(shared), QdrantDump(shared.client, shared.where.app)
+
+        async def audit(wanted) -> list[str]:
+            found = Differences()
+            await compare_vectors(remembered.told.log, dump, wanted, found)
+            return found.said
+
+        before = await remembered.more(400)
+        await remembered.embed_messages(before)
+        points = {point.id: point async for point in dump.points() if point.id in before[0].messages}
+        after = await remembered.more(600)
+        await remembered.embed_messages(after)
+        assert await audit(before) == await audit(after) == []
+        stored = {point.id: point async for point in dump.points()}
+        erased = points.keys() - after[0].messages.keys()
+        assert erased
+        assert not erased & stored.keys()
+
+        kept = stored[min(after[0].messages.keys() & stored.keys())]
+        await put(shared.client, shared.where.name, kept._replace(owner="0" * 64))
+        await put(shared.client, shared.where.name, points[min(erased)])
+        assert set(await audit(after)) == {
+            f"vector {kept.id} has another owner than its message",
+            f"vector {min(erased)} exists, but according to the log there is no such memory or message",
+        }
+
+    shared.run(story())

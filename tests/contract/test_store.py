@@ -675,8 +675,9 @@ async def test_a_dropped_row_is_in_no_file_once_the_write_ahead_log_is_folded_in
     await store.close()
 
 
+@pytest.mark.parametrize("store", [name for name in ADAPTERS if "redis" not in name], indirect=True)
 @story
-async def test_an_attachment_lives_as_long_as_its_row(store: Store) -> None:
+async def test_an_attachment_lives_as_long_as_its_row(store: Any) -> None:
     await store.apply(0, 0, [Put("a", {"n": 1}), Put("b", {"n": 2})], at(1))
     await store.attach(0, [("a", "v", b"old"), ("b", "v", b"\0\xff"), ("b", "t", b"other"), ("c", "v", b"early")])
     await store.attach(0, [("a", "v", b"new")])

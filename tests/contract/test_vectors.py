@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import logging
 import os
@@ -25,7 +26,19 @@ from mnemolog.projections.qdrant_edge_index.folder import SHARD
 from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.points import ModelMismatchError
-from tests.contract.points import DIMENSION, MODEL, SCOPE, apply, found, identifier, point, reopened, search, vector
+from tests.contract.points import (
+    DIMENSION,
+    MODEL,
+    SCOPE,
+    apply,
+    found,
+    identifier,
+    message,
+    point,
+    reopened,
+    search,
+    vector,
+)
 from tests.support import qdrants
 from tests.support.files import read_files
 
@@ -78,6 +91,45 @@ def test_ranks_and_similarities_equal_brute_force(vectors: Vectors) -> None:
         assert [hit.similarity for hit in hits] == pytest.approx(
             [cosine(each.vector, vector(seed)) for each in wanted], abs=1e-5
         )
+
+
+def test_messages_and_memories_of_one_owner_never_meet(vectors: Vectors) -> None:
+    """Nor do the messages of other owners, even if their ids are named."""
+    others = [SCOPE._replace(invoker="bob"), SCOPE._replace(tenant="bolt")]
+    apply(vectors, [point(1), message(2), message(3, others[0]), message(4, others[1])])
+    assert list(found(vectors)) == [identifier(1)]
+    for among in (None, [identifier(n) for n in range(6)]):
+        assert list(asyncio.run(vectors.compare_messages(SCOPE, vector(1), 10, among))) == [identifier(2)]
+    assert asyncio.run(vectors.count_messages(SCOPE)) == 1
+    assert asyncio.run(vectors.read_tokens([identifier(n) for n in (1, 2, 9)])) == {identifier(2): b""}
+
+
+def test_the_cosines_of_messages_equal_brute_force_also_below_zero(vectors: Vectors) -> None:
+    """The ranking needs their mean and their deviation."""
+    assert asyncio.run(vectors.compare_messages(SCOPE, vector(1), 10)) == {}
+    assert asyncio.run(vectors.count_messages(SCOPE)) == 0
+    points = [message(n) for n in range(200)]
+    apply(vectors, points)
+    cosines = {one.id: cosine(one.vector, vector(999)) for one in points}
+    ranked = sorted(cosines, key=cosines.get, reverse=True)
+    for top, among, expected in ((20, None, ranked[:20]), (9, ranked[-5:], ranked[-5:]), (0, [], [])):
+        answer = asyncio.run(vectors.compare_messages(SCOPE, vector(999), top, among))
+        assert list(answer) == expected
+        assert answer == pytest.approx({one: cosines[one] for one in expected}, abs=1e-5)
+    assert cosines[ranked[-1]] < 0
+
+
+def test_token_vectors_come_and_go_with_their_point_and_move_no_checkpoint(vectors: Vectors) -> None:
+    """A message that was removed before its point came stays removed."""
+    tokens = {n: bytes([0, n, 255]) * 1_024 for n in range(3)}
+    apply(vectors, gone=[identifier(0)], checkpoint=7)
+    apply(vectors, [message(n, tokens=tokens[n]) for n in tokens], checkpoint=None)
+    assert asyncio.run(vectors.checkpoint(0)) == 7
+    apply(vectors, gone=[identifier(1)], checkpoint=8)
+    assert asyncio.run(vectors.checkpoint(0)) == 8
+    assert asyncio.run(vectors.read_tokens([identifier(n) for n in tokens])) == {identifier(2): tokens[2]}
+    assert asyncio.run(vectors.find_stored([identifier(n) for n in tokens])) == [identifier(2)]
+    assert asyncio.run(vectors.count_messages(SCOPE)) == 1
 
 
 def test_the_length_of_a_vector_does_not_matter(vectors: Vectors) -> None:
@@ -530,3 +582,17 @@ def test_kill_9_leaves_no_checkpoint_ahead_of_its_points(tmp_path: Path, batches
 def with_path() -> dict[str, str]:
     """Return an environment in which a child finds our packages."""
     return {**os.environ, "PYTHONPATH": str(ROOT)}
+
+
+def test_guarantee_7_the_files_of_an_index_never_have_readable_token_vectors(tmp_path: Path) -> None:
+    """The engine leaves a removed payload in its files."""
+    tokens = random.Random(0).randbytes(480)
+    index = reopened(tmp_path)
+    apply(index, [message(1, tokens=tokens)])
+    asyncio.run(index.close())
+    index = reopened(tmp_path)
+    assert asyncio.run(index.read_tokens([identifier(1)])) == {identifier(1): tokens}
+    asyncio.run(index.purge([identifier(1)]))
+    asyncio.run(index.close())
+    files = [path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()]
+    assert not any(needle in file for file in files for needle in (tokens[:30], base64.b64encode(tokens[:30])))

@@ -202,7 +202,7 @@ class OwnLoop:
         """Pass on."""
         return self.run(self.inner.checkpoint(partition))
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
+    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
         """Pass on."""
         self.run(self.inner.apply(partition, points, gone, checkpoint))
 
@@ -211,6 +211,18 @@ class OwnLoop:
     ) -> Sequence[VectorHit]:
         """Pass on."""
         return self.run(self.inner.search(scope, vector, top, among))
+
+    async def compare_messages(self, *arguments: Any) -> Any:
+        """Pass on."""
+        return self.run(self.inner.compare_messages(*arguments))
+
+    async def count_messages(self, scope: Scope) -> int:
+        """Pass on."""
+        return self.run(self.inner.count_messages(scope))
+
+    async def read_tokens(self, identifiers: Sequence[str]) -> Any:
+        """Pass on."""
+        return self.run(self.inner.read_tokens(identifiers))
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Pass on."""

@@ -67,7 +67,7 @@ class Person:
             until(lambda: len(memory.list(user=self.name)) == 4)
             assert memory.context(f"{self.secret} said", user=self.name)
             (vector,) = HashingEmbedder().embed([cut_for_model({"role": "USER", "content": message.text})])
-            self.message_vector = np.asarray(vector, "<f2").tobytes()
+            self.message_vector = np.asarray(vector, "<f4" if isinstance(site, KafkaSite) else "<f2").tobytes()
             self.all.append(self.message_vector)
             memory.conversation(self.secret, user=self.name).delete()
             chat = memory.conversation("chat", user=self.name)
@@ -92,7 +92,7 @@ class Person:
 def test_guarantee_7_a_person_goes_and_a_repeat_spares_what_is_new(site, entry):
     ann = Person(site)
     assert site.search(ann.texts)
-    until(lambda: site.search([ann.message_vector]))
+    until(lambda: judge.search_files(site.data, [ann.message_vector]))  # On Kafka, this is the gateway's own index.
     if entry == "http":
         page = site.request("GET", f"/people/{ann.name}/export", headers={"accept": "text/plain"}).text
         assert [what for what in ("learned", "retired", "said", "asked") if f"{ann.secret} {what}" not in page] == []
@@ -101,6 +101,7 @@ def test_guarantee_7_a_person_goes_and_a_repeat_spares_what_is_new(site, entry):
     if entry == "cli" and not isinstance(site, KafkaSite):
         assert site.search(ann.all) == {}, "when the command has ended, also beside a server"
     site.check_gone(first["id"], ann.all)
+    until(lambda: not judge.search_files(site.data, [ann.message_vector]), 0.5)
     ann.come_back()
     assert site.forget(entry, ann.name, "key") == first
     assert ann.read() == ["new"] * 3

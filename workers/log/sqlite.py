@@ -51,8 +51,11 @@ CREATE TABLE IF NOT EXISTS dead_letters (key TEXT PRIMARY KEY, reason TEXT, time
 CREATE TABLE IF NOT EXISTS sequencing (one INTEGER PRIMARY KEY CHECK (one = 1), generation INTEGER);
 INSERT OR IGNORE INTO sequencing VALUES (1, 0);
 """
-FORMAT = 2
-"""1 had no packed rows. A file is marked at the first write, so that only reading it locks no earlier release out."""
+FORMAT = 3
+"""1 had no packed rows. 2 had no blocks of words, so its releases would leave them behind in an erasure.
+
+A file is marked at the first write, so that only reading it locks no earlier release out.
+"""
 _FOLD_AT_PAGES = 16_000
 """Pages in the write-ahead log at which a commit checkpoints it: 64 MiB. A server's checkpoint thread is earlier."""
 _PAGE_BYTES = 4_096

@@ -3,15 +3,16 @@
 Of the views, every row, its places, every index and the lists of offsets are compared. The fold here is a second,
 simple implementation that uses no store: code must not check itself.
 
-Each readable memory must have exactly one vector, made from its newest text. An index may lag, and others write at the
-same time. So changes after the checkpoint of the index, or after the fold, do not count as differences.
+Each readable memory must have exactly one vector, made from its newest text, and any other vector must belong to a
+message. An index may lag, and others write at the same time. So changes after the checkpoint of the index, or after the
+fold, do not count as differences.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Mapping, MutableMapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -24,7 +25,7 @@ from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.fact_lists import locate
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
-from mnemolog.domain.values.streams import own_id
+from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
 
 _ATTEMPTS = 50
@@ -220,20 +221,24 @@ class ExpectedVector(NamedTuple):
 class Memories:
     """The readable memories of a partition by id, and the removed ones with the offset of the fact that removed them.
 
-    `offset` is where the fold ended.
+    `offset` is where the fold ended. `messages` may have a vector, and need not.
     """
 
     wanted: Mapping[str, ExpectedVector]
     gone: Mapping[str, int]
     offset: int
+    messages: Mapping[str, Scope]
 
 
 def memories(folded: FoldedViews) -> Memories:
     """Return the memories in a fold."""
     wanted = SpillingDict[ExpectedVector]()
     gone = SpillingDict[int]()
+    messages = SpillingDict[Scope]()
     for key in folded.rows:
-        if (
+        if kind_of(key) == "message" and "agent" in (row := folded.rows[key]):
+            messages[row["id"]] = Scope(key.rpartition("/message/")[0], row["agent"], row["invoker"])
+        elif (
             "/memory/" in key
             and "text_version" in (row := folded.rows[key])
             and "changed" in folded.places.get(key, ())
@@ -243,7 +248,7 @@ def memories(folded: FoldedViews) -> Memories:
                 row["text_version"], scope, row["content"], folded.places[key]["changed"][1]
             )
     gone.update((own_id(key), offset) for key, offset in folded.dropped.items())
-    return Memories(wanted, gone, folded.offset)
+    return Memories(wanted, gone, folded.offset, messages)
 
 
 async def compare_vectors(
@@ -270,8 +275,8 @@ async def compare_vectors(
         compared += 1
         partition, memory = wanted.pop(point.id, (-1, None))
         if memory is None:
-            if point.id not in late:
-                wrong[point.id] = f"vector {point.id} exists, but according to the log there is no such memory"
+            if point.id not in late and (text := _compare_message_point(point, memories.values(), vectors)):
+                wrong[point.id] = text
         elif memory.offset < at[partition] and (text := _compare_point(point, memory, vectors)):
             wrong[point.id] = text
         elif memory.offset < at[partition] and embed is not None:
@@ -287,10 +292,25 @@ async def compare_vectors(
     for partition, known in memories.items() if wrong else ():
         async for page in pages(log, partition, known.offset):
             for record in page:
-                wrong.pop(own_id(record.headers.get("stream", "")), None)
+                for identifier in _list_changed(record):
+                    wrong.pop(identifier, None)
     for text in wrong.values():
         found.wrong(text)
     return compared
+
+
+def _list_changed(record: FactRecord) -> list[str]:
+    """Return the ids of the memory or the message whose vector a fact may have added or changed."""
+    return [own_id(record.headers.get(name, "")) for name in ("stream", "ce_subject")]
+
+
+def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], vectors: StoredVectors) -> str:
+    scope = next((known.messages[point.id] for known in partitions if point.id in known.messages), None)
+    if scope is None:
+        return f"vector {point.id} exists, but according to the log there is no such memory or message"
+    if (point.tenant, point.owner) != (scope.tenant, vectors.owner(scope, "message")):
+        return f"vector {point.id} has another owner than its message"
+    return ""
 
 
 def _compare_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVectors) -> str:

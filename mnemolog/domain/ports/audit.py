@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, Protocol
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.search import PastMoment
-from mnemolog.domain.ports.storage import Checkpoint, Scope
+from mnemolog.domain.ports.storage import Checkpoint, PointKind, Scope
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import Json
@@ -98,7 +98,7 @@ class StoredVectors(Protocol):
         """Count the points with these ids."""
         ...
 
-    def owner(self, scope: Scope) -> str:
+    def owner(self, scope: Scope, kind: PointKind = "memory") -> str:
         """Return a scope in this index's notation."""
         ...
 

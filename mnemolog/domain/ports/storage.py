@@ -163,18 +163,6 @@ class Store(Protocol):
         """Return the first or `last` offsets of a list that are in a range, in rising order."""
         ...
 
-    async def attach(self, partition: int, attachments: Sequence[tuple[str, str, bytes]]) -> None:
-        """Keep bytes that were computed from rows, each as (key of the row, name, bytes). Any reader may do this.
-
-        Those of rows that do not exist are ignored, and `Drop` deletes a row's attachments with it: they never outlive
-        it. They are a cache, which is empty after a rebuild.
-        """
-        ...
-
-    async def attachments(self, partition: int, name: str, keys: Sequence[str]) -> Sequence[bytes | None]:
-        """Return the attachment with this name of each row, or None."""
-        ...
-
     async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
         """Keep bytes that were computed from one or more consecutive rows of an index.
 
@@ -191,6 +179,22 @@ class Store(Protocol):
         ...
 
 
+class AttachingStore(Store, Protocol):
+    """Views in a file of this process, which can keep the vectors of messages with their rows."""
+
+    async def attach(self, partition: int, attachments: Sequence[tuple[str, str, bytes]]) -> None:
+        """Keep bytes that were computed from rows, each as (key of the row, name, bytes). Any reader may do this.
+
+        Those of rows that do not exist are ignored, and `Drop` deletes a row's attachments with it: they never outlive
+        it. They are a cache, which is empty after a rebuild.
+        """
+        ...
+
+    async def attachments(self, partition: int, name: str, keys: Sequence[str]) -> Sequence[bytes | None]:
+        """Return the attachment with this name of each row, or None."""
+        ...
+
+
 class Scope(NamedTuple):
     """Whose memories a search may see. It is required, and always matches exactly."""
 
@@ -199,14 +203,22 @@ class Scope(NamedTuple):
     invoker: str
 
 
+PointKind = Literal["memory", "message"]
+
+
 @dataclass(frozen=True, slots=True)
 class Point:
-    """A memory's vector. `version`: the stream version of the fact that last set the text. It never contains text."""
+    """The vector of a memory or a message. It never contains text.
+
+    `version` is the stream version of the fact that last set a memory's text. `tokens` are a message's token vectors.
+    """
 
     id: str
     version: int
     scope: Scope
     vector: Sequence[float]
+    kind: PointKind = "memory"
+    tokens: bytes = b""
 
 
 class VectorHit(NamedTuple):
@@ -233,22 +245,39 @@ class Vectors(Protocol):
         """Return the next fact offset to index; None if this partition was never indexed here."""
         ...
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
+    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
         """Insert or update `points`, remove the ids in `gone`, then write the checkpoint. It is safe to repeat.
 
         1. A point whose id is stored with an equal or higher version changes nothing.
         2. A removed id stays removed, even if a late update for it arrives (ids are never used twice).
-        3. The checkpoint is written after the batch, so a crash between the two only repeats work.
+        3. The checkpoint is written after the batch, so a crash between the two only repeats work. None leaves it.
         """
         ...
 
     async def search(
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
     ) -> Sequence[VectorHit]:
-        """Return the `top` nearest points of exactly this scope, best first, and by id if equally similar.
+        """Return the `top` nearest memories of exactly this scope, best first, and by id if equally similar.
 
         With `among`, only points with these ids are considered.
         """
+        ...
+
+    async def compare_messages(
+        self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
+    ) -> Mapping[str, float]:
+        """Return the ids and cosines of the `top` nearest messages of exactly this scope, best first.
+
+        Cosines may be negative, and equal ones come in any order. With `among`, only these ids are considered.
+        """
+        ...
+
+    async def count_messages(self, scope: Scope) -> int:
+        """Return how many messages of this scope have a point."""
+        ...
+
+    async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
+        """Return the token vectors of those of these messages that have a point."""
         ...
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:

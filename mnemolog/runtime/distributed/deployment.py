@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from typing import Any
@@ -11,7 +11,7 @@ from typing import Any
 from mnemolog.audit.proof.slot_scan import Footprint
 from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
-from mnemolog.domain.ports.storage import Log
+from mnemolog.domain.ports.storage import Log, PointKind
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.topics import OUTCOMES
 from mnemolog.runtime.distributed.clients import app_name, cluster, redis, redis_files, store
@@ -76,6 +76,11 @@ class KafkaDeployment:
     def vectors(self) -> StoredVectors:
         """Open the collection on the Qdrant server, or the gateway's own index if no server is named."""
         return self._open_vectors(beside=False)
+
+    @property
+    def indexed_kinds(self) -> Collection[PointKind]:
+        """Both memories and messages have their vectors in the index."""
+        return ["memory", "message"]
 
     def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:
         """Return a single index. On a Qdrant server, it includes the collections that migrations have left."""

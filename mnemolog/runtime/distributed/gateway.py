@@ -78,6 +78,7 @@ async def _serve(settings: Settings, folder: FolderFiles, listening: socket.sock
                 wait=settings.search_wait,
                 partitions=connections.partitions,
                 cache_bytes=settings.search_cache_mib << 20,
+                indexing=None if isinstance(index, IndexThread) else index.messages,
                 behind=index.explain_lag,
             )
 

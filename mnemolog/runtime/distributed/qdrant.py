@@ -20,11 +20,15 @@ from qdrant_client import AsyncQdrantClient
 
 from mnemolog.domain.ports.storage import Embedder, Log, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable, Unready
+from mnemolog.domain.values.records import FactRecord
 from mnemolog.projections.embedding.model_files import has_files, moves
 from mnemolog.projections.qdrant_index.client import Collection, connect, models_in
 from mnemolog.projections.qdrant_index.index import EXACT_UP_TO, QdrantVectors
+from mnemolog.projections.recall.indexed_vectors import IndexedVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
+from mnemolog.projections.vectors.message_indexer import MessageIndexer
 from mnemolog.runtime.distributed.clients import app_name, store
+from mnemolog.runtime.distributed.message_requests import RemoteIndexing, serve_requests
 from mnemolog.runtime.monitoring.instrumentation import Instrumentation
 from mnemolog.runtime.monitoring.metrics import Metrics
 from mnemolog.runtime.monitoring.partitions import PartitionHealth
@@ -110,23 +114,36 @@ async def open_index_work(
     DetachedThread(partial(lazy.load, lambda: not ended.is_set()), "mnemolog-model").start()
     views = store(settings)
     threads = ThreadPoolExecutor(1, thread_name_prefix="mnemolog-embedding")
+    messages = MessageIndexer(views, IndexedVectors(lazy), lazy, threads)
+    watch.metrics.message_backlog.set_function(messages.count_backlog)
+    partitions: set[int] = set()
+    serving = asyncio.create_task(serve_requests(lazy, messages, partitions), name="mnemolog-message-requests")
 
     async def work(condition: PartitionHealth) -> None:
         partition = condition.partition
+
+        def note_batch(records: Sequence[FactRecord], seconds: float) -> None:
+            watch.record_batch("vectors", condition, records, seconds)
+            messages.follow(partition, records)
 
         async def create_indexer() -> Indexer:
             if not lazy.ready:
                 raise Unready(lazy.check_health().get("search", ""))
             views.expect(partition, await log.end(partition))  # or a partition without facts would seem lost
-            indexed = partial(watch.record_batch, "vectors", condition)
-            return Indexer(log, views, lazy, lazy, partition, EmbeddingBudget(threads), indexed=indexed)
+            return Indexer(log, views, lazy, lazy, partition, EmbeddingBudget(threads), indexed=note_batch)
 
-        await index(create_indexer, views, condition, watch.metrics)
+        partitions.add(partition)
+        try:
+            await index(create_indexer, views, condition, watch.metrics)
+        finally:
+            partitions.discard(partition)
 
     try:
         yield work
     finally:
         ended.set()
+        serving.cancel()
+        messages.stop()
         threads.shutdown(wait=False, cancel_futures=True)
         await lazy.close()
         await views.close()
@@ -172,6 +189,7 @@ class RemoteSearch:
     def __init__(self, loading: LazyIndex) -> None:
         """Does not load anything yet."""
         self.loading = loading
+        self.messages = RemoteIndexing(loading)
         self._outage = ""
 
     def start(self) -> None:

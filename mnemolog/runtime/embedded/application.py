@@ -17,6 +17,7 @@ from mnemolog.domain.ports.audit import Receipts
 from mnemolog.domain.ports.storage import Log, Store
 from mnemolog.domain.ports.usage import UsageRecord
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.recall.attached_vectors import AttachedVectors
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.runtime.bootstrap import Backend, build_services
 from mnemolog.runtime.command_signing import Signatory
@@ -97,6 +98,7 @@ class EmbeddedApplication:
             self.index.wait_indexed,
             wait=settings.search_wait,
             cache_bytes=settings.search_cache_mib << 20,
+            message_vectors=AttachedVectors(core.store, self._asked),
             behind=self.index.explain_lag,
         )
         self.search = open_search()

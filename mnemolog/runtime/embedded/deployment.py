@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, closing
 from functools import partial
 
@@ -14,7 +14,7 @@ from mnemolog.audit.proof.slot_scan import Footprint
 from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
 from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
-from mnemolog.domain.ports.storage import Log
+from mnemolog.domain.ports.storage import Log, PointKind
 from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.errors import Corrupt, Damaged, Unavailable
 from mnemolog.runtime.data_folder import FolderFiles, SequencingLock, require_folder
@@ -94,6 +94,11 @@ class FolderDeployment:
         if self._settings.data.is_dir():
             FolderFiles(self._settings.data).dismiss_lingering()
         return EdgeDump(self._settings.data / "vectors")
+
+    @property
+    def indexed_kinds(self) -> Collection[PointKind]:
+        """The vectors of messages are in their rows, and not in the index."""
+        return ["memory"]
 
     def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:
         """Return the index, and those that migrations have made beside it."""

@@ -107,7 +107,7 @@ class Metrics:
             "mnemolog_search_cache_bytes", "Memory that holds the indexes of people searched lately.", registry=registry
         )
         self.message_backlog = Gauge(
-            "mnemolog_messages_unembedded", "Messages of those people that wait for a vector.", registry=registry
+            "mnemolog_messages_unembedded", "Messages that this process is still going to embed.", registry=registry
         )
 
         # ---- retention

@@ -95,8 +95,8 @@ class Inspector:
             commands = await self._read("", (), lambda log: count_kept_commands(log, home, scan))
         remains = [await self._search_views(found.things)]
         unseen = list[str]()
-        if memories := sorted(own_id(one) for one in found.things if kind_of(one) == "memory"):
-            remains += await self._search_vectors(memories, unseen)
+        if indexed := sorted(own_id(one) for one in found.things if kind_of(one) in self.deployment.indexed_kinds):
+            remains += await self._search_vectors(indexed, unseen)
         if found.queries is not None:
             async with self.deployment.usage() as usage:
                 why = "usage records with earlier queries, which may repeat it; they follow the log within seconds"
@@ -126,18 +126,18 @@ class Inspector:
                 rows[partition] += await self.count_rows(partition, named[start : start + _ROWS_AT_ONCE])
         return Remainder("views", rows.total(), "they follow the log within seconds", None, sorted(+rows))
 
-    async def _search_vectors(self, memories: Sequence[str], unseen: list[str]) -> Sequence[Remainder]:
+    async def _search_vectors(self, identifiers: Sequence[str], unseen: list[str]) -> Sequence[Remainder]:
         async def search(open_index: OpenIndex) -> int:
             index = open_index()
             try:
-                return await index.count_stored(memories)
+                return await index.count_stored(identifiers)
             finally:
                 await index.close()
 
         counts = []
         try:
             if self.find_points is not None:
-                counts.append(len(await self.find_points(memories)))
+                counts.append(len(await self.find_points(identifiers)))
         except Unavailable as error:
             unseen.append(f"vectors: {error}")
         for open_index in self.closed_indexes():

@@ -200,6 +200,7 @@ class EndpointEmbedder:
         elif len(outcome.replies) >= _REFUSALS_TO_BLAME:
             message = f"the embeddings endpoint refuses this text: {outcome.find_usual()[1]}"
             if not call.is_query:
+                _log.warning("%s", message)  # The log leaves out the text of an exception.
                 raise ValueError(message)
             _log.warning("a query is searched by its words only, because %s", message)
             call.vectors[window] = np.zeros(self.dimension, np.float32)

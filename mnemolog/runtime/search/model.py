@@ -8,7 +8,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from importlib.util import find_spec
@@ -254,24 +254,38 @@ class LazyIndex:
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
     ) -> Sequence[VectorHit]:
         """Search. Raises Unready while the index is being opened."""
-        return await self._require_index().search(scope, vector, top, among)
+        return await self.require_index().search(scope, vector, top, among)
+
+    async def compare_messages(
+        self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
+    ) -> Mapping[str, float]:
+        """Return the ids and cosines of the nearest messages."""
+        return await self.require_index().compare_messages(scope, vector, top, among)
+
+    async def count_messages(self, scope: Scope) -> int:
+        """Return how many messages of a scope have a point."""
+        return await self.require_index().count_messages(scope)
+
+    async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
+        """Return the token vectors of messages."""
+        return await self.require_index().read_tokens(identifiers)
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index."""
-        return await self._require_index().checkpoint(partition)
+        return await self.require_index().checkpoint(partition)
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int) -> None:
+    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
         """Change the index."""
         async with self._guard_change() as vectors:
             await vectors.apply(partition, points, gone, checkpoint)
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point."""
-        return await self._require_index().find_stored(identifiers)
+        return await self.require_index().find_stored(identifiers)
 
     async def count(self) -> int:
         """Return how many points are stored."""
-        return await self._require_index().count()
+        return await self.require_index().count()
 
     async def close(self) -> None:
         """Close the index, if it is open."""
@@ -283,7 +297,8 @@ class LazyIndex:
             raise Unready(_TOLD if self.failed else waiting)
         return self._embedder
 
-    def _require_index(self) -> Vectors:
+    def require_index(self) -> Vectors:
+        """Return the open index. Raises Unready."""
         vectors = self._vectors
         if vectors is None:
             self._require_model()
@@ -295,7 +310,7 @@ class LazyIndex:
     async def _guard_change(self) -> AsyncIterator[Vectors]:
         """Provide the index for a change. If its engine fails, close it."""
         try:
-            yield self._require_index()
+            yield self.require_index()
         except (Unavailable, ValueError):  # a refused change, so the index is still good
             raise
         except BaseException:

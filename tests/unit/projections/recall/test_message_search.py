@@ -2,93 +2,34 @@
 
 import asyncio
 import random
-import threading
 from collections import Counter
 
 import numpy as np
 import pytest
 
 from mnemolog.domain.ports.search import MessageQuestion
-from mnemolog.domain.ports.storage import Checkpoint, Scope
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.records import START
 from mnemolog.domain.values.times import from_text
-from mnemolog.domain.values.view_ops import Drop, Put, Rank
+from mnemolog.domain.values.view_ops import Drop
 from mnemolog.projections.embedding.batching import pack_batches
-from mnemolog.projections.embedding.encoding import Encoding, Tokens
-from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.embedding.encoding import Tokens
 from mnemolog.projections.recall import message_table
 from mnemolog.projections.recall.token_vectors import match_tokens, pack_tokens
-from mnemolog.projections.search import ScopedSearch
+from mnemolog.projections.vectors.message_indexer import EmbeddingRequest
 from mnemolog.projections.views import keys
-from tests.doubles.store import MemoryStore
+from tests.support.message_histories import ANN, History
 
 pytestmark = pytest.mark.unit
-ANN = Scope("acme", "bot", "ann")
 
 
-class Model(HashingEmbedder):
-    """Has token vectors, remembers its texts, and can be held up or away."""
-
-    def __init__(self):
-        self.texts, self.away, self.gate = [], False, threading.Event()
-        self.gate.set()
-
-    def encode_in_steps(self, texts):
-        yield
-        self.texts += texts
-        if self.away:
-            raise Unavailable
-        if "poison" in texts:
-            raise ValueError
-        assert not texts or self.gate.wait(60)
-        words = [text.split() for text in texts]
-        tokens = [Tokens(list(map(hash, own)), own, np.array(self.embed(own))) for own in words]
-        return list(map(Encoding, self.embed(texts), tokens))
-
-
-class History:
-    def __init__(self, run):
-        self.run, self.store, self.offset = run, MemoryStore(), 0
-        self.restart()
-
-    def restart(self):
-        self.model = Model()
-        self.search = ScopedSearch(self.store, None, self.model, None, wait=60)
-
-    def write(self, *ops):
-        self.offset += 1
-        self.run(self.store.apply(0, self.offset - 1, ops, Checkpoint(self.offset, START)))
-
-    def say(self, text, scope=ANN, **fields):
-        n, key = self.offset, keys.message(scope.tenant, str(self.offset))
-        row = {"id": str(n), "agent": scope.agent, "invoker": scope.invoker, "group": str(n), "role": "USER"}
-        row |= {"content": text, "created": n, "number": n, "ordinal": n, **fields}
-        self.write(Put(key, row), Rank(key, "owner", keys.by_owner("messages", *scope), row["created"]))
-        return key
-
-    def fill(self, count=100, scope=ANN):
-        return [self.say(f"filler number {n}", scope) for n in range(count)]
-
-    def ask(self, query, **options):
-        return self.run(self.search.find_messages(ANN, MessageQuestion(query, **options)))
-
-    def find(self, query, **options):
-        self.until(lambda: not self.ask(query).waiting)
-        return [hit.message["content"] for hit in self.ask(query, **options).hits]
-
-    def until(self, condition):
-        for _ in range(6_000):
-            if condition():
-                return
-            self.run(asyncio.sleep(0.01))
-        raise AssertionError
-
-
-@pytest.fixture
-def history():
+@pytest.fixture(params=["attached", "indexed"])
+def history(request):
     with asyncio.Runner() as runner:
-        yield History(runner.run)
+        yield History(runner.run, request.param)
+
+
+in_a_folder = pytest.mark.parametrize("history", ["attached"], indirect=True)
+in_an_index = pytest.mark.parametrize("history", ["indexed"], indirect=True)
 
 
 def test_the_first_search_answers_by_words_and_only_its_owner_is_embedded_once(history):
@@ -112,11 +53,11 @@ def test_guarantee_7_a_message_that_is_erased_while_it_is_embedded_leaves_no_vec
     history.model.gate.clear()
     history.ask("secret")
     history.until(lambda: "my secret" in history.model.texts)
-    history.write(Drop(secret))
+    history.erase(secret)
     others.append(history.say("takes its place"))
     history.model.gate.set()
     assert "my secret" not in history.find("secret")
-    assert history.store.all_attachments[0].keys() == set(others)
+    assert history.list_embedded([*others, secret]) == others
     kept = history.ask("secret place")
     history.restart()
     assert history.ask("secret place") == kept
@@ -132,6 +73,7 @@ def test_erased_words_leave_the_cache_without_another_search(history, monkeypatc
     history.until(lambda: not cache._entries and not cache.size)
 
 
+@in_a_folder
 @pytest.mark.parametrize("cause", ["model", "rebuild", "damage"])
 def test_vectors_that_are_useless_are_made_again(history, cause):
     key = history.say("green tea")
@@ -252,6 +194,7 @@ def list_scores(history, query):
     return [[(hit.message["id"], hit.score) for hit in answer.hits] for answer in answers]
 
 
+@in_a_folder
 @pytest.mark.usefixtures("small_blocks")
 @pytest.mark.parametrize("seed", range(3))
 def test_blocks_give_the_same_answers_as_rows_after_any_changes(history, monkeypatch, seed):
@@ -282,7 +225,7 @@ def test_a_new_process_splits_only_the_texts_of_a_lost_block(history, monkeypatc
     stored, split = history.fill(81), []
     history.find("filler")
     if cause == "deletion":
-        history.write(Drop(stored[20]))
+        history.erase(stored[20])
     else:
         for block in [block for block in history.store.all_blocks[0] if block[2].first == 16]:
             history.store.all_blocks[0][block] = history.store.all_blocks[0][block][:-9] + b"!" * 9
@@ -329,11 +272,11 @@ def test_an_idle_cache_reads_one_checkpoint_however_many_owners_it_has(history, 
         monkeypatch.setattr(history.store, name, lambda *a, n=name, r=read, **k: reads.update([n]) or r(*a, **k))
     history.until(lambda: reads["read_checkpoint"] >= 3)
     assert list(reads) == ["read_checkpoint"]
-    assert len(history.search._messages._indexes.list_owners()) == 5
+    assert len(history.search._messages._indexes._entries) == 5
 
 
 def test_the_cache_keeps_to_its_budget_and_tells_its_backlog(history):
-    history.search = ScopedSearch(history.store, None, history.model, None, wait=60, cache_bytes=50_000)
+    history.restart(cache_bytes=50_000)
     for scope in [ANN._replace(invoker=str(number)) for number in range(20)]:
         history.say("tea", scope)
         history.run(history.search.advance_index(scope))
@@ -348,3 +291,79 @@ def test_the_cache_keeps_to_its_budget_and_tells_its_backlog(history):
 
 def test_a_short_text_is_not_padded_to_a_long_one():
     assert list(pack_batches("abcde", [10, 12, 14, 200, 205], 16)) == [["a", "b", "c"], ["d", "e"]]
+
+
+def test_new_messages_of_anybody_do_not_wait_behind_a_history(history):
+    bob = ANN._replace(invoker="bob")
+    history.fill(640)
+    history.model.gate.clear()
+    history.ask("filler")
+    history.until(lambda: "filler number 639" in history.model.texts)
+    history.say("news of Ann")
+    history.say("news of Bob", bob)
+    history.ask("filler")
+    asking = MessageQuestion("news")
+    history.run(history.search._indexing.request(EmbeddingRequest(0, "acme", str(history.offset - 1), 1), {}))
+    history.model.gate.set()
+    history.find("filler")
+    texts = [text for text in history.model.texts if text != "filler"]
+    assert max(texts.index("news of Ann"), texts.index("news of Bob")) < 100
+    assert len(texts) == len(set(texts)) == 642
+    assert history.run(history.search.find_messages(bob, asking)).waiting == 0
+
+
+def test_a_history_that_was_left_half_embedded_is_finished_without_a_repeat(history):
+    stored = history.fill(700)
+    history.find("filler")
+    history.lose_vectors(stored[:300])
+    history.restart()
+    history.model.gate.clear()
+    history.model.ungated = {"filler"}
+    assert history.ask("filler").waiting == 300
+    history.model.gate.set()
+    history.find("filler")
+    assert sorted(set(history.model.texts) - {"filler"}) == sorted(f"filler number {n}" for n in range(300))
+
+
+def test_a_message_without_speech_is_not_embedded_and_not_missed(history):
+    history.say("green tea")
+    history.say('{"temperature": 21}', role="TOOL")
+    history.say("black tea")
+    assert len(history.find("tea")) == 2
+    assert set(history.model.texts) == {"tea", "green tea", "black tea"}
+
+
+@in_an_index
+def test_an_index_that_is_away_or_lost_stops_no_search_and_is_filled_again(history, monkeypatch):
+    async def refuse(*_):
+        raise Unavailable
+
+    history.fill(500)
+    history.say("green tea")
+    history.find("tea")
+    with monkeypatch.context() as patch:
+        patch.setattr(history.index, "compare_messages", refuse)
+        hits, waiting = history.ask("tea", limit=1)
+        assert (hits[0].message["content"], waiting) == ("green tea", 501)
+    history.run(history.index.close())
+    assert history.ask("tea").waiting == 501
+    assert history.find("tea", limit=1) == ["green tea"]
+    assert history.run(history.index.count_messages(ANN)) == 501
+
+
+@pytest.mark.parametrize("options", [{}, {"conversation": "7"}, {"since": 100, "until": 160}, {"for_prompt": True}])
+def test_a_few_cosines_of_an_index_rank_like_all_of_them(options):
+    chance = random.Random(0)
+    words = [f"word{n}" for n in range(300)]
+    texts = [" ".join(chance.choices(words, k=6)) if n % 4 else "word1 word2 daily" for n in range(1_200)]
+    queries = ["word1 word2 word3", *(" ".join(chance.choices(words, k=3)) for _ in range(9))]
+    with asyncio.Runner() as runner:
+        answers = []
+        for kind in ("attached", "indexed"):
+            history = History(runner.run, kind)
+            for number, text in enumerate(texts):
+                history.say(text, group=str(number // 20))
+            history.find("daily")
+            answers.append([{hit.message["id"] for hit in history.ask(one, **options).hits} for one in queries])
+    exact, partial = answers
+    assert sum(map(len, map(set.intersection, exact, partial))) >= 0.9 * sum(map(len, exact)) > 0

@@ -1,0 +1,57 @@
+"""How a gateway asks the workers for the vectors of messages: by a point in the model's collection.
+
+A request names a tenant and the id of a message, and no person. It has no owner, so no search finds it. The worker of
+its partition deletes it. A request that is lost is made again by the next search.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Sequence
+
+from qdrant_client import AsyncQdrantClient, models
+
+from mnemolog.projections.qdrant_index.client import REQUEST, Collection, ensure, translate_errors
+from mnemolog.projections.vectors.message_indexer import EmbeddingRequest
+
+_NAMESPACE = uuid.UUID("0b6f1f5e-6a53-5c0e-9d41-726571756573")
+_PAGE_REQUESTS = 256
+
+
+class RequestQueue:
+    """The requests in one collection. All methods raise Unavailable."""
+
+    def __init__(self, client: AsyncQdrantClient, collection: Collection) -> None:
+        self._client = client
+        self._collection = collection
+
+    async def prepare(self) -> None:
+        """Create the collection, or add the index of requests to that of an earlier release."""
+        await ensure(self._client, self._collection)
+
+    async def send(self, request: EmbeddingRequest) -> None:
+        """Add a request, without waiting until it is applied. A repeated one replaces the earlier."""
+        # The payload has the field `partition`, by which audits know that this is no vector of a text.
+        fields = {REQUEST: request.partition, **request._asdict()}
+        point = models.PointStruct(id=_make_id(request), vector=[0.0] * self._collection.dimension, payload=fields)
+        with translate_errors():
+            await self._client.upsert(self._collection.name, [point], wait=False)
+
+    async def read(self, partitions: Sequence[int]) -> list[EmbeddingRequest]:
+        """Return some of the requests of these partitions."""
+        mine = models.Filter(must=[models.FieldCondition(key=REQUEST, match=models.MatchAny(any=list(partitions)))])
+        with translate_errors():
+            records, _ = await self._client.scroll(
+                self._collection.name, mine, limit=_PAGE_REQUESTS, with_payload=list(EmbeddingRequest._fields)
+            )
+        return [EmbeddingRequest(**record.payload) for record in records if record.payload]
+
+    async def delete(self, requests: Sequence[EmbeddingRequest]) -> None:
+        """Delete requests."""
+        points = models.PointIdsList(points=[_make_id(request) for request in requests])
+        with translate_errors():
+            await self._client.delete(self._collection.name, points, wait=True)
+
+
+def _make_id(request: EmbeddingRequest) -> str:
+    return str(uuid.uuid5(_NAMESPACE, request.oldest_id))

@@ -1,0 +1,150 @@
+"""Keep the vectors of messages in the vector index, and ask it only for the cosines that can decide a ranking.
+
+These are of the nearest messages, of the best by words, and of the neighbours of both. A sample stands for all others:
+the ranking measures a cosine in standard deviations of the owner's messages. So no reader holds a vector.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+
+import numpy as np
+
+from mnemolog.domain.ports.storage import Point, Scope, Span, Vectors
+from mnemolog.projections.recall.message_table import NONE, Mask, MessageTable, Places, select_top
+from mnemolog.projections.recall.message_vectors import Cosines
+from mnemolog.projections.recall.prepared_query import PreparedQuery
+
+_ALL_UP_TO_MESSAGES = 400
+"""A history of this size is compared whole, as choosing would ask for as many."""
+_NEAREST_MESSAGES = 128
+_MOST_NEAREST_MESSAGES = 2_048
+_BEST_BY_WORDS = 96
+_WITH_NEIGHBOURS = 24
+_SAMPLE_MESSAGES = 64
+_MOST_NAMED_MESSAGES = 5_000
+"""How many messages a search names to the index if it is about a conversation or a time. The newest are taken."""
+_FIRST_PAGE_MESSAGES = 64
+_PAGE_MESSAGES = 2_000
+_PLACE_BYTES = 80
+
+
+class IndexedVectors:
+    """Implements `MessageVectors`. The `Indexer` of the same index removes the vectors of erased messages."""
+
+    def __init__(self, index: Vectors) -> None:
+        self._index = index
+
+    async def find_stored(self, partition: int, tenant: str, identifiers: Sequence[str]) -> Collection[str]:
+        """Return those of these messages that have vectors."""
+        del partition, tenant  # An id is unique in a deployment.
+        return set(await self._index.find_stored(identifiers))
+
+    async def add(self, partition: int, points: Sequence[Point]) -> None:
+        """Store vectors, unless their messages were removed from the index meanwhile."""
+        await self._index.apply(partition, points, (), None)
+
+    def open_table(self, partition: int, scope: Scope, table: MessageTable, spans: Mapping[Span, slice]) -> _Points:
+        """Return the vectors of an owner's table."""
+        del partition, spans
+        return _Points(self._index, scope, table)
+
+
+class _Points:
+    """Implements `TableVectors` with requests to the index."""
+
+    def __init__(self, index: Vectors, scope: Scope, table: MessageTable) -> None:
+        self._index = index
+        self._scope = scope
+        self._table = table
+        self._places: dict[str, int] = {}
+
+    @property
+    def size(self) -> int:
+        return _PLACE_BYTES * len(self._places)
+
+    async def has_any(self) -> bool:
+        await self.find_embedded()
+        return bool(self._table.embedded.any())
+
+    async def find_embedded(self) -> None:
+        """Look up the newest unmarked messages, until the number of the owner's points settles the others."""
+        embedded = self._table.embedded
+        unmarked = np.flatnonzero(~embedded)[::-1]
+        page_size = _FIRST_PAGE_MESSAGES
+        while len(unmarked):
+            stored = await self._index.find_stored(self._list_ids(unmarked[:page_size]))
+            embedded[self._find_places(stored)] = True
+            unmarked = unmarked[page_size:]
+            if not len(unmarked):
+                return
+            unexplained = await self._index.count_messages(self._scope) - np.count_nonzero(embedded)
+            if unexplained >= len(unmarked):
+                embedded[unmarked] = True
+            if not 0 < unexplained < len(unmarked):
+                return
+            page_size = _PAGE_MESSAGES
+
+    async def compare(self, query: PreparedQuery) -> Cosines:
+        table = self._table
+        vectors = query.list_vectors()
+        asked = sample = np.flatnonzero(table.embedded)
+        if len(asked) > _ALL_UP_TO_MESSAGES:
+            nearest = await self._find_nearest(vectors[0])
+            sample = np.setdiff1d(np.random.default_rng(0).choice(asked, _SAMPLE_MESSAGES, replace=False), nearest)
+            asked = np.union1d(sample, await self._choose_candidates(query, nearest))
+        ids = self._list_ids(asked)
+        answers = await asyncio.gather(
+            *(self._index.compare_messages(self._scope, one, len(ids), ids) for one in vectors)
+        )
+        cosines = np.full((len(vectors), len(table)), np.nan)
+        for row, answer in zip(cosines, answers, strict=True):
+            row[self._find_places(answer)] = list(answer.values())
+        compared = ~np.isnan(cosines).any(axis=0)
+        if not compared[asked].all():  # The index has lost points, so no mark can be trusted.
+            table.embedded[:] = compared
+        others = cosines[0, sample[compared[sample]]]
+        mean, variance = (float(others.mean()), float(others.var())) if len(others) else (0.0, 0.0)
+        hidden_share = float(np.mean(~compared[table.embedded])) if compared.any() else 0.0
+        return Cosines(
+            np.where(compared, cosines[0], mean), np.where(compared, cosines[-1], -1.0), variance * hidden_share
+        )
+
+    async def read_tokens(self, places: Sequence[int]) -> dict[int, bytes]:
+        tokens = await self._index.read_tokens(self._list_ids(places))
+        return dict(zip(self._find_places(tokens), tokens.values(), strict=True))
+
+    async def _choose_candidates(self, query: PreparedQuery, nearest: Places) -> Places:
+        """Return the embedded messages that may rank high, and those that may lift them."""
+        table = self._table
+        by_words = select_top(np.where(query.wanted & (query.words > 0), query.words, -np.inf), _BEST_BY_WORDS)
+        rankings = [nearest, by_words]
+        # The nearest of all may have none of a small part.
+        parts = [part for part in (query.wanted, query.wanted & query.in_period) if 0 < part.sum() < len(table) / 2]
+        rankings += [await self._find_nearest(query.list_vectors()[0], part) for part in parts]
+        neighbours = [table.neighbours[:, ranking[:_WITH_NEIGHBOURS]].ravel() for ranking in rankings]
+        places = np.unique(np.concatenate([*rankings, *neighbours]))
+        candidates: Places = places[(places != NONE) & table.embedded[places]]
+        return candidates
+
+    async def _find_nearest(self, vector: Sequence[float], among: Mask | None = None) -> Places:
+        """Return the nearest messages, best first."""
+        ids = None if among is None else self._list_ids(np.flatnonzero(among)[-_MOST_NAMED_MESSAGES:])
+        top = _NEAREST_MESSAGES
+        while True:
+            answer = await self._index.compare_messages(self._scope, vector, top, ids)
+            places = np.array(self._find_places(answer), np.intp)
+            texts = len(set(self._table.text_number[places].tolist()))
+            if len(answer) < top or 2 * texts >= _NEAREST_MESSAGES or top >= _MOST_NEAREST_MESSAGES:
+                return places
+            top *= 4  # The copies of a daily request have crowded out the rest.
+
+    def _find_places(self, identifiers: Collection[str]) -> list[int]:
+        """Return the positions of those messages that the table has. The index may be ahead of it, or behind."""
+        known = len(self._places)
+        self._places.update(zip(self._table.ids[known:], range(known, len(self._table)), strict=True))
+        return [self._places[identifier] for identifier in identifiers if identifier in self._places]
+
+    def _list_ids(self, places: Places | Sequence[int]) -> list[str]:
+        return [self._table.ids[place] for place in places]

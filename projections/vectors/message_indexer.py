@@ -1,0 +1,236 @@
+"""Embed the messages of the owners who are searched.
+
+1. Nothing is embedded until a search asks for it. It names the oldest message that has no vector.
+2. Owners take turns, one lot each, and each owner's newest messages come first. So nothing waits behind a history.
+3. Work that is lost with its process is asked for again by the next search. What is stored is not embedded again.
+4. A text that cannot be embedded gets a vector of zeros, and is found by its words.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import OrderedDict
+from collections.abc import Mapping, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, Protocol
+
+from mnemolog.domain.aggregates.message import MessageAdded
+from mnemolog.domain.codec import decode_fact
+from mnemolog.domain.ports.storage import Embedder, Point, Scope, Store
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.records import FactRecord
+from mnemolog.projections.embedding.encoding import Encoding, advance, encode, encode_in_steps
+from mnemolog.projections.recall.message_vectors import MessageVectors, cut_for_model
+from mnemolog.projections.recall.token_vectors import pack_tokens
+from mnemolog.projections.vectors.indexer import take_within
+from mnemolog.projections.views import keys
+
+_log = logging.getLogger(__name__)
+_LOT_MESSAGES = 32
+_LOT_CHARACTERS = 16_000
+_FOLLOWED_OWNERS = 100_000
+_LAST_SECONDS = 1.0
+"""How long a process that ends goes on embedding after its first lot."""
+
+
+class EmbeddingRequest(NamedTuple):
+    """Asks for the vectors of a message, and of all newer ones of its owner. `missing` is how many these lack."""
+
+    partition: int
+    tenant: str
+    oldest_id: str
+    missing: int
+
+
+class MessageIndexing(Protocol):
+    """How a search has messages embedded: by an indexer in its own process, or by a worker."""
+
+    async def request(self, request: EmbeddingRequest, known: Mapping[str, Encoding]) -> None:
+        """Have messages embedded. `known` are texts that need not go through the model again. Raises Unavailable."""
+
+    async def wait(self, scope: Scope, seconds: float) -> None:
+        """Wait until it is worth looking for an owner's vectors again. Raises what has stopped the work."""
+
+    async def wind_down(self, seconds: float) -> None:
+        """Embed a little more before the process ends, so that each run of a short program makes progress."""
+
+    def count_backlog(self) -> int:
+        """Return how many messages this process is still going to embed, about."""
+
+
+@dataclass(slots=True, eq=False)
+class _Sweep:
+    """A pass through an owner's messages, from the newest to those stored at the time `until`."""
+
+    until: int
+    has_begun: bool = False
+    last_entry: tuple[int, str] | None = None
+
+
+@dataclass(slots=True)
+class _Backlog:
+    """What is left to do for an owner. Each sweep ends where the one before it began, and the last one goes first."""
+
+    partition: int
+    newest_time: int
+    sweeps: list[_Sweep] = field(default_factory=list)
+    missing: int = 0
+    known: Mapping[str, Encoding] = field(default_factory=dict)
+    ended: asyncio.Future[None] = field(default_factory=asyncio.Future)
+
+    def reach(self, time: int) -> None:
+        """Cover all messages from this time until now."""
+        if not self.sweeps or self.sweeps[-1].has_begun:
+            self.sweeps.append(_Sweep(self.newest_time))
+        self.sweeps[0].until = min(self.sweeps[0].until, time)
+
+
+class MessageIndexer:
+    """Implements `MessageIndexing` for all partitions. It belongs to one event loop, and `threads` run the model."""
+
+    def __init__(
+        self, store: Store, vectors: MessageVectors, embedder: Embedder, threads: Executor | None = None
+    ) -> None:
+        self._store = store
+        self._vectors = vectors
+        self._embedder = embedder
+        self._threads = threads or ThreadPoolExecutor(1, thread_name_prefix="mnemolog-messages")
+        self._backlogs: OrderedDict[Scope, _Backlog] = OrderedDict()
+        self._followed: OrderedDict[int, None] = OrderedDict()
+        """The owners who were searched last. They are hashed, so that no erased person's name stays."""
+        self._task: asyncio.Task[MnemologError | None] | None = None
+        self._has_stored = asyncio.Event()
+        self._trouble = ""
+
+    async def request(self, request: EmbeddingRequest, known: Mapping[str, Encoding]) -> None:
+        """Begin to embed. If the named message is erased by now, the next search names another."""
+        (row,) = await self._store.rows(request.partition, [keys.message(request.tenant, request.oldest_id)])
+        if row is None:
+            return
+        scope = Scope(request.tenant, row["agent"], row["invoker"])
+        self._followed[hash(scope)] = None
+        self._followed.move_to_end(hash(scope))
+        if len(self._followed) > _FOLLOWED_OWNERS:
+            self._followed.popitem(last=False)
+        backlog = self._extend_backlog(request.partition, scope, row["created"])
+        backlog.missing = request.missing
+        backlog.known = known
+
+    def follow(self, partition: int, records: Sequence[FactRecord]) -> None:
+        """Embed the new messages of owners who were searched, before their next search. The views must have them."""
+        for record in records if self._followed else ():
+            if record.value is not None and record.headers.get("ce_type") == MessageAdded.TYPE:
+                fact = decode_fact(record, linked=False)
+                if isinstance(added := fact.payload, MessageAdded):
+                    scope = Scope(fact.tenant, added.agent, added.invoker)
+                    if hash(scope) in self._followed:
+                        self._extend_backlog(partition, scope, fact.time).missing += 1
+
+    def resume(self) -> None:
+        """Go on with the backlog, if an error has stopped the work."""
+        if self._backlogs and (self._task is None or self._task.done()):
+            self._task = asyncio.create_task(self._embed_all(), name="mnemolog-messages")
+
+    def stop(self) -> None:
+        """Stop embedding."""
+        if self._task is not None:
+            self._task.cancel()
+
+    async def wait(self, scope: Scope, seconds: float) -> None:
+        """Wait until an owner's messages are embedded, but at most `seconds`. Raises what has stopped the work."""
+        backlog = self._backlogs.get(scope)
+        task = self._task
+        if backlog is None or task is None:
+            await asyncio.sleep(0)
+            return
+        events: list[asyncio.Future[Any]] = [backlog.ended, task]
+        await asyncio.wait(events, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        if not backlog.ended.done() and task.done() and (error := task.result()):
+            raise error
+
+    async def wind_down(self, seconds: float) -> None:
+        """Wait up to `seconds` for the first lot of this process, and then a moment longer."""
+        if self._task is None or self._task.done():
+            return
+        first_lot = asyncio.create_task(self._has_stored.wait())
+        await asyncio.wait([first_lot, self._task], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        first_lot.cancel()
+        await asyncio.wait([self._task], timeout=min(seconds, _LAST_SECONDS))
+
+    def count_backlog(self) -> int:
+        """Return how many messages are still to be embedded, about. Any thread may call this."""
+        return sum(backlog.missing for backlog in list(self._backlogs.values()))
+
+    def _extend_backlog(self, partition: int, scope: Scope, time: int) -> _Backlog:
+        backlog = self._backlogs.setdefault(scope, _Backlog(partition, time))
+        backlog.reach(time)
+        self.resume()
+        return backlog
+
+    async def _embed_all(self) -> MnemologError | None:
+        """Embed until no backlog is left, or return the error that stops it."""
+        try:
+            await asyncio.get_running_loop().run_in_executor(self._threads, encode, self._embedder, [])
+            while self._backlogs:
+                scope, backlog = next(iter(self._backlogs.items()))
+                self._backlogs.move_to_end(scope)
+                await self._embed_lot(scope, backlog)
+                if not backlog.sweeps:
+                    self._backlogs.pop(scope).ended.set_result(None)
+                await asyncio.sleep(0)  # A store in a file never waits, and requests must go on.
+        except MnemologError as error:
+            if self._trouble != str(error):
+                _log.warning("messages wait for their vectors: %s", error)
+            self._trouble = str(error)
+            for backlog in self._backlogs.values():
+                backlog.known = {}  # Its texts may be erased before the work goes on.
+            return error
+        self._trouble = ""
+        return None
+
+    async def _embed_lot(self, scope: Scope, backlog: _Backlog) -> None:
+        """Advance an owner's last sweep, or remove it if it has ended."""
+        partition = backlog.partition
+        sweep = backlog.sweeps[-1]
+        sweep.has_begun = True
+        page = await self._store.page(
+            partition, keys.by_owner("messages", *scope), after=sweep.last_entry, newest_first=True, limit=_LOT_MESSAGES
+        )
+        entries = {row["id"]: (time, key, row) for time, key, row in page if time >= sweep.until}
+        if not entries:
+            backlog.sweeps.remove(sweep)
+            return
+        backlog.newest_time = max(backlog.newest_time, page[0][0])
+        stored = await self._vectors.find_stored(partition, scope.tenant, list(entries))
+        texts = [(one, "" if one in stored else cut_for_model(row)) for one, (_, _, row) in entries.items()]
+        lot = take_within(texts, _LOT_CHARACTERS, lambda pair: len(pair[1]))
+        if unembedded := {identifier: text for identifier, text in lot if text}:
+            encodings = await self._encode(unembedded, backlog.known)
+            points = [
+                Point(identifier, 0, scope, encodings[text].vector, "message", pack_tokens(encodings[text].tokens))
+                for identifier, text in unembedded.items()
+            ]
+            await self._vectors.add(partition, points)
+            self._has_stored.set()
+            backlog.missing = max(backlog.missing - len(points), 0)
+        sweep.last_entry = entries[lot[-1][0]][:2]
+
+    async def _encode(self, texts: Mapping[str, str], known: Mapping[str, Encoding]) -> dict[str, Encoding]:
+        """Return the encoding of each text. They are made together; if that fails, one by one."""
+        new = {text: identifier for identifier, text in texts.items() if text not in known}
+        encodings = dict(known)
+        steps = encode_in_steps(self._embedder, list(new))
+        outcome: Sequence[Encoding] | Exception | None = None if new else []
+        while outcome is None:
+            outcome = await asyncio.get_running_loop().run_in_executor(self._threads, advance, steps)
+        if not isinstance(outcome, Exception):
+            return encodings | dict(zip(new, outcome, strict=True))
+        for text, identifier in new.items():
+            if len(new) > 1:
+                encodings |= await self._encode({identifier: text}, {})
+            else:
+                _log.error("message %s cannot be embedded and is found by its words only", identifier, exc_info=outcome)
+                encodings[text] = Encoding([0.0] * self._embedder.dimension)
+        return encodings
