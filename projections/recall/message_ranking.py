@@ -25,7 +25,13 @@ from mnemolog.projections.embedding.model_traits import NO_LIMITS, Limits
 from mnemolog.projections.recall.message_table import NEXT, NONE, PREVIOUS, Mask, MessageTable, select_top
 from mnemolog.projections.recall.message_vectors import Cosines
 from mnemolog.projections.recall.prepared_query import PreparedQuery
-from mnemolog.projections.recall.selection import Evidence, find_best_of_copies, find_relevant, number_copies
+from mnemolog.projections.recall.selection import (
+    Evidence,
+    choose_among_copies,
+    find_best_of_copies,
+    find_relevant,
+    number_copies,
+)
 from mnemolog.projections.recall.shared_words import find_rare_words, find_shared_words
 from mnemolog.projections.recall.token_vectors import match_tokens
 from mnemolog.projections.recall.weights import WEIGHTS
@@ -33,6 +39,7 @@ from mnemolog.projections.words.scoring import Scores
 from mnemolog.projections.words.terms import hash_text, normalize_text
 
 _ROUNDING = 1e-6
+_ABOVE_ANY_TIME = 1 << 60
 
 
 class MessageRanking:
@@ -67,7 +74,7 @@ class MessageRanking:
         elif question.for_prompt and question.threshold != 0:
             is_readable = encoding is not None and encoding.readable >= WEIGHTS.readable
             plain = cosines.plain if cosines and is_readable else None
-            self._evidence = gather_evidence(table, question.text, topic.subject, plain)
+            self._evidence = gather_evidence(table, question.text, topic.subject, plain, self._wanted)
         model_limits = encoding.limits if encoding else NO_LIMITS
         self._limits = model_limits if question.threshold is None else Limits(question.threshold, question.threshold)
         self._scores: Scores = np.where(matched, scores, -np.inf)
@@ -139,21 +146,28 @@ class MessageRanking:
         # "Yes" means something else after each question, so a search keeps to the copies that fit.
         fits = self._in_period[places] if question.for_prompt else scores[places] >= best - WEIGHTS.copy_slack
         by_person = ~table.by_assistant[places] & question.prefer_user
-        numbers = number_copies(texts, fits, by_person, table.time[places])
-        merged[places] = np.where(numbers == 0, best, -np.inf)
-        further[places] = np.where(numbers == 0, -np.inf, scores[places])
+        preference = table.time[places] + (2 * fits + by_person) * _ABOVE_ANY_TIME
+        chosen = choose_among_copies(texts, preference)
+        merged[places] = -np.inf
+        merged[places[chosen]] = best[chosen]
+        further[places] = scores[places]
+        further[places[chosen]] = -np.inf
         # The replies to a daily request differ, and would crowd out the rest just as its copies would.
         replies = table.neighbours[NEXT, places]
         is_reply = (replies != NONE) & table.by_assistant[replies] & (scores[places] >= scores[replies])
-        merged[replies[is_reply]] -= WEIGHTS.repeated_reply * np.log2(1 + numbers[is_reply])
+        answered = np.isin(texts, texts[is_reply], kind="table")
+        numbers = number_copies(texts[answered], preference[answered])[is_reply[answered]]
+        merged[replies[is_reply]] -= WEIGHTS.repeated_reply * np.log2(1 + numbers)
         return merged, further
 
 
-def gather_evidence(table: MessageTable, query: str, subject: Sequence[str], cosines: Scores | None) -> Evidence:
-    """Return what speaks for each message."""
+def gather_evidence(
+    table: MessageTable, query: str, subject: Sequence[str], cosines: Scores | None, wanted: Mask
+) -> Evidence:
+    """Return what speaks for each of the wanted messages."""
     cosines = np.full(len(table), np.nan) if cosines is None else np.where(table.embedded, cosines, np.nan)
     shares_rare_word = find_rare_words(table, subject)
-    shares_word = find_shared_words(table, subject) if np.isnan(cosines).any() else shares_rare_word
+    shares_word = find_shared_words(table, subject) if (np.isnan(cosines) & wanted).any() else shares_rare_word
     previous = table.neighbours[PREVIOUS]
     # To an assistant, a request is a question without its mark.
     replies = table.asks[previous] | (table.by_assistant & ~table.by_assistant[previous])
@@ -180,12 +194,15 @@ def score_text(words: Scores, cosines: Cosines | None, embedded: Mask, counted: 
 
 def score_neighbours(table: MessageTable, scores: Scores, lone: Mask) -> Scores:
     """Stage 2. A message that stands alone must not lose for it, so it counts in the place of missing neighbours."""
-    around = np.where(table.neighbours == NONE, WEIGHTS.alone * scores, scores[table.neighbours])
-    around = np.where(lone, np.maximum(around, WEIGHTS.alone * scores), around)
-    gains = around * np.array(WEIGHTS.neighbours)[:, None]
-    answers = np.append(table.asks, False)[table.neighbours[PREVIOUS]]
-    gains[PREVIOUS] = np.where(answers, WEIGHTS.after_question * around[PREVIOUS], gains[PREVIOUS])
-    total: Scores = gains.sum(axis=0)
+    alone = WEIGHTS.alone * scores
+    answers = np.append(table.asks, False).take(table.neighbours[PREVIOUS])
+    total = np.zeros(len(scores))
+    for side, (neighbours, weight) in enumerate(zip(table.neighbours, WEIGHTS.neighbours, strict=True)):
+        around = scores.take(neighbours)
+        np.copyto(around, alone, where=neighbours == NONE)
+        np.maximum(around, alone, out=around, where=lone)
+        around *= np.take([weight, WEIGHTS.after_question], answers) if side == PREVIOUS else weight
+        total += around
     return total
 
 

@@ -118,8 +118,10 @@ class MessageTable:
     def _number_texts(self, start: int) -> None:
         """Give each message from `start` on the position of the first one with its text."""
         places = _find_sharing(self.folded_hash, start)
-        _, firsts, texts = np.unique(self.folded_hash[places], return_index=True, return_inverse=True)
-        self.text_number = np.append(self.text_number, places[firsts][texts[places >= start]])
+        hashes, texts = np.unique(self.folded_hash[places], return_inverse=True)
+        firsts = np.full(len(hashes), len(self))
+        np.minimum.at(firsts, texts, places)  # `return_index` would need a stable sort, which is much slower.
+        self.text_number = np.append(self.text_number, firsts[texts[places >= start]])
         self.is_repeat = self.text_number != np.arange(len(self))
 
     def _link_neighbours(self, start: int) -> None:
@@ -164,8 +166,10 @@ class MessageTable:
 
 def select_top(scores: Scores, count: int) -> Places:
     """Return the positions of the highest finite scores, best first, the newer of equal ones first."""
-    least = np.partition(scores, -count)[-count] if count < len(scores) else -np.inf
-    places = np.flatnonzero((scores >= least) & np.isfinite(scores))[::-1]
+    places = np.flatnonzero(np.isfinite(scores))[::-1]  # Many equal infinities would make the partition slow.
+    if count < len(places):
+        finite = scores[places]
+        places = places[finite >= np.partition(finite, -count)[-count]]
     return places[np.argsort(-scores[places], kind="stable")[:count]]
 
 

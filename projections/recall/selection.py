@@ -41,16 +41,27 @@ def find_relevant(evidence: Evidence, limits: Limits, among: Mask) -> Mask:
     return relevant
 
 
-def number_copies(texts: NDArray[np.int64], *preferences: NDArray[np.generic]) -> Places:
+def number_copies(texts: NDArray[np.int64], preference: NDArray[np.int64]) -> Places:
     """Return for each candidate how many with an equal text are preferred to it: 0 for the one that stands for them.
 
-    Higher values are preferred, by the first of `preferences` that differs; at last, the later candidate.
+    A higher `preference` comes first, and then the later candidate.
     """
-    order = np.lexsort((*reversed(preferences), texts))[::-1]
+    order = np.lexsort((preference, texts))[::-1]
     begins = np.flatnonzero(np.diff(texts[order], prepend=-1))
     numbers = np.empty(len(texts), np.intp)
     numbers[order] = np.arange(len(texts)) - np.repeat(begins, np.diff(begins, append=len(texts)))
     return numbers
+
+
+def choose_among_copies(texts: NDArray[np.int64], preference: NDArray[np.int64]) -> Places:
+    """Return the candidates to which `number_copies` gives 0, without sorting."""
+    highest = np.full(texts.max(initial=0) + 1, np.iinfo(np.int64).min)
+    np.maximum.at(highest, texts, preference)
+    preferred = np.flatnonzero(preference == highest[texts])
+    last = np.zeros(len(highest), np.intp)
+    np.maximum.at(last, texts[preferred], preferred)
+    chosen: Places = preferred[last[texts[preferred]] == preferred]
+    return chosen
 
 
 def find_best_of_copies(texts: NDArray[np.int64], scores: Scores) -> Scores:
