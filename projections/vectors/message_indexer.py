@@ -191,13 +191,14 @@ class MessageIndexer:
         return None
 
     async def _embed_lot(self, scope: Scope, backlog: _Backlog) -> None:
-        """Advance an owner's last sweep, or remove it if it has ended."""
+        """Advance an owner's last sweep, and remove it once it has ended."""
         partition = backlog.partition
         sweep = backlog.sweeps[-1]
+        # After a turn of a chat, two messages are new. One more row shows that the sweep has ended.
+        limit = _LOT_MESSAGES if sweep.has_begun else min(backlog.missing + 1, _LOT_MESSAGES)
         sweep.has_begun = True
-        page = await self._store.page(
-            partition, keys.by_owner("messages", *scope), after=sweep.last_entry, newest_first=True, limit=_LOT_MESSAGES
-        )
+        index = keys.by_owner("messages", *scope)
+        page = await self._store.page(partition, index, after=sweep.last_entry, newest_first=True, limit=limit)
         entries = {row["id"]: (time, key, row) for time, key, row in page if time >= sweep.until}
         if not entries:
             backlog.sweeps.remove(sweep)
@@ -216,6 +217,8 @@ class MessageIndexer:
             self._has_stored.set()
             backlog.missing = max(backlog.missing - len(points), 0)
         sweep.last_entry = entries[lot[-1][0]][:2]
+        if len(lot) < len(page) and page[len(lot)][0] < sweep.until:
+            backlog.sweeps.remove(sweep)
 
     async def _encode(self, texts: Mapping[str, str], known: Mapping[str, Encoding]) -> dict[str, Encoding]:
         """Return the encoding of each text. They are made together; if that fails, one by one."""
