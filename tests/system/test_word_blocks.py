@@ -88,7 +88,7 @@ def watch_searches(client, http, query):
             paged_rows.add(command)
     writing = {name.upper() for name in client.acl_cat("write")}
     writes = [command[:200] for command in commands if command.partition(" ")[0] in writing]
-    return hits, len(paged_rows), [command for command in writes if re.search(r"}:b:.* words\b", command)]
+    return hits, len(paged_rows), writes
 
 
 def test_guarantee_7_the_projector_keeps_the_blocks_and_a_gateway_only_reads_them(kafka, redis, tmp_path):
