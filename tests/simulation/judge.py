@@ -150,7 +150,7 @@ async def found(world: World) -> None:
                 tenant = key.rpartition("/memory/")[0]
                 wanted[row["id"]] = (row["text_version"], Scope(tenant, row["agent"], row["invoker"]))
                 current |= {row["id"]} if is_current(row, now()) else set()
-    have = {i: (p.version, p.scope) for i, p in world.vectors._points.items()}
+    have = {i: (p.version, p.owner[0]) for i, p in world.vectors._points.items()}
     assert have == wanted, set(have.items()) ^ set(wanted.items())
     if not world.folder:
         search = ScopedSearch(
