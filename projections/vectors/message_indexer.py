@@ -102,6 +102,7 @@ class MessageIndexer:
         """The owners who were searched last. They are hashed, so that no erased person's name stays."""
         self._task: asyncio.Task[MnemologError | None] | None = None
         self._has_stored = asyncio.Event()
+        self._is_ending = False
         self._trouble = ""
 
     async def request(self, request: EmbeddingRequest, known: Mapping[str, Encoding]) -> None:
@@ -151,13 +152,21 @@ class MessageIndexer:
             raise error
 
     async def wind_down(self, seconds: float) -> None:
-        """Wait up to `seconds` for the first lot of this process, and then a moment longer."""
+        """Wait up to `seconds` for the first lot of this process, and then a moment longer.
+
+        If the model has answered by then, the lot that it is working on gets up to `seconds`, too. An endpoint is paid
+        for that lot whether or not its vectors are stored.
+        """
         if self._task is None or self._task.done():
             return
         first_lot = asyncio.create_task(self._has_stored.wait())
         await asyncio.wait([first_lot, self._task], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
         first_lot.cancel()
         await asyncio.wait([self._task], timeout=min(seconds, _LAST_SECONDS))
+        if self._has_stored.is_set():
+            self._is_ending = True
+            await asyncio.wait([self._task], timeout=seconds)
+            self._is_ending = False
 
     def count_backlog(self) -> int:
         """Return how many messages are still to be embedded, about. Any thread may call this."""
@@ -173,7 +182,7 @@ class MessageIndexer:
         """Embed until no backlog is left, or return the error that stops it."""
         try:
             await asyncio.get_running_loop().run_in_executor(self._threads, encode, self._embedder, [])
-            while self._backlogs:
+            while self._backlogs and not self._is_ending:
                 scope, backlog = next(iter(self._backlogs.items()))
                 self._backlogs.move_to_end(scope)
                 await self._embed_lot(scope, backlog)

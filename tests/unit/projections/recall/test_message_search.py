@@ -289,6 +289,26 @@ def test_the_cache_keeps_to_its_budget_and_tells_its_backlog(history):
     history.until(lambda: not history.search.count_backlog())
 
 
+def test_a_process_that_ends_stores_the_lot_that_the_model_is_working_on_and_begins_no_other(history, monkeypatch):
+    monkeypatch.setattr("mnemolog.projections.vectors.message_indexer._LAST_SECONDS", 0)
+    row_keys = history.fill()
+    history.model.gate.clear()
+    history.model.ungated = {f"filler number {n}" for n in range(68, 100)}
+    history.ask("filler")
+    history.until(lambda: len(history.model.texts) == 64)
+
+    async def end():
+        ending = asyncio.create_task(history.search.wind_down())
+        for _ in range(100):  # These are turns of the loop, and no time has to pass.
+            await asyncio.sleep(0)
+        history.model.gate.set()
+        assert not ending.done()
+        await ending
+
+    history.run(end())
+    assert (history.list_embedded(row_keys), len(history.model.texts)) == (row_keys[-64:], 64)
+
+
 def test_a_short_text_is_not_padded_to_a_long_one():
     assert list(pack_batches("abcde", [10, 12, 14, 200, 205], 16)) == [["a", "b", "c"], ["d", "e"]]
 
