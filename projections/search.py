@@ -61,6 +61,7 @@ class ScopedSearch:
         """
         message_vectors = message_vectors or IndexedVectors(vectors)
         self._indexing = indexing or MessageIndexer(store, message_vectors, embedder)
+        self._vectors = vectors
         self._embedder = embedder
         self._behind = behind
         self._queries = QueryBatcher(embedder)
@@ -109,11 +110,15 @@ class ScopedSearch:
         return await asyncio.gather(memories, messages)
 
     async def advance_index(self, scope: Scope) -> IndexProgress:
-        """Have an owner's texts embedded, and wait a few seconds for that. Raises Unavailable if the model does."""
+        """Have an owner's texts embedded, and wait a few seconds for that.
+
+        Raises Unavailable if the model or the index does. No message is embedded for a model that the index refuses.
+        """
         partition = self._find_partition(scope)
-        wait_for_model = partial(asyncio.to_thread, encode, self._embedder, [])
-        messages = await self._messages.advance_index(partition, scope, wait_for_model)
+        messages = await self._messages.advance_index(partition, scope, partial(self._require_index, partition))
         memories = await self._memories.wait_for_index(partition, scope, self._encode("index"))
+        if memories.waiting:
+            await self._require_index(partition)
         return IndexProgress(messages.total + memories.total, messages.waiting + memories.waiting)
 
     async def wind_down(self) -> None:
@@ -131,6 +136,11 @@ class ScopedSearch:
     def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet, as far as this process knows, or ""."""
         return self._behind()
+
+    async def _require_index(self, partition: int) -> None:
+        """Wait for the model. Raises Unavailable if it or the index cannot be used."""
+        await asyncio.to_thread(encode, self._embedder, [])
+        await self._vectors.checkpoint(partition)
 
     def _find_partition(self, scope: Scope) -> int:
         return partition_of(slot_of(*scope), self._partitions)

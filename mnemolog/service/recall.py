@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -12,8 +13,9 @@ from typing import cast
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT
 from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, get_version
 from mnemolog.domain.ports.search import MessageAnswer, MessageQuestion, RankedMessage, SearchAnswer
-from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.ports.storage import NOT_LOADED, Scope
 from mnemolog.domain.speech import extract_speech, strip_machinery
+from mnemolog.domain.values.errors import Unready
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.recall.context import Block, Candidates, ContextLine, pack_context
 from mnemolog.projections.recall.memory_ranking import date_memory
@@ -21,6 +23,7 @@ from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.wording import Turn, continue_request, may_continue
 from mnemolog.service.context import Context
 from mnemolog.service.conversation_models import Role
+from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.memories import parse_where
 from mnemolog.service.outdated import find_corrections
 from mnemolog.service.recall_models import (
@@ -36,6 +39,7 @@ from mnemolog.service.recall_models import (
 from mnemolog.service.recall_times import resolve_now, resolve_range
 from mnemolog.service.use_case import UseCases, use_case
 
+_log = logging.getLogger(__name__)
 _LINE_TOKENS, _MIN_CANDIDATES, _MAX_CANDIDATES = 20, 10, 100
 """For a context, a candidate of each kind is read for every so many tokens of the budget, within these limits."""
 _MAX_QUERY_CHARACTERS = 10_000
@@ -122,7 +126,15 @@ class Recall(UseCases):
     async def advance_index(self, ctx: Context, request: IndexRequest) -> IndexState:
         """Have the texts of an agent and a person embedded, wait a few seconds, and return how many are left."""
         scope = Scope(ctx.tenant, request.agent, ctx.principal.require_user(request.user))
-        total, missing = await self.ports.search.advance_index(scope)
+        try:
+            total, missing = await self.ports.search.advance_index(scope)
+        except Unready as error:
+            _log.warning("texts cannot be indexed now: %s", error)
+            detail = str(error)
+            if detail.startswith(NOT_LOADED):  # No waiting helps, so clients are told not to begin.
+                detail = (await self.ports.ready()).get("search", detail)
+                raise ServiceError(Failure.AWAY, detail, retry_after=3_600) from None
+            raise ServiceError(Failure.AWAY, detail) from None
         return IndexState(total=total, missing=missing)
 
     async def _choose_query(self, scope: Scope, query: str, request: ContextRequest) -> str | None:

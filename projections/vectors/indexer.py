@@ -294,7 +294,7 @@ class Indexer:
             if len(lot) > 1:
                 return await self._embed_singly(lot, between)
             self.failed += 1
-            _log.error("memory %s cannot be embedded and will not be found by search", lot[0].id, exc_info=encodings)
+            _log.error("memory %s cannot be embedded and is found by its words only", lot[0].id, exc_info=encodings)
             return []
         return [Point(one.id, one.version, one.scope, vector) for one, (vector, *_) in zip(lot, encodings, strict=True)]
 

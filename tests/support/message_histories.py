@@ -55,7 +55,9 @@ class History:
         self.vectors = (
             AttachedVectors(self.store, self.model) if self.kind == "attached" else IndexedVectors(self.index)
         )
-        self.search = ScopedSearch(self.store, None, self.model, None, wait=60, message_vectors=self.vectors, **options)
+        self.search = ScopedSearch(
+            self.store, self.index, self.model, None, wait=60, message_vectors=self.vectors, **options
+        )
 
     def write(self, *ops):
         self.offset += 1

@@ -10,6 +10,7 @@ from mnemolog import AsyncMemory, Memory
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.search import ScopedSearch
 from tests.erasure.judge import encode_term
 from tests.support.files import find_files
 
@@ -63,6 +64,19 @@ def test_the_wait_ends_if_the_model_stays_away(folder, monkeypatch, caplog):
         with Memory(folder, patience=0.3) as impatient, pytest.raises(Unavailable):
             impatient.wait_indexed(user="ann")
     assert "the model is away" in caplog.text
+
+
+def test_the_caller_learns_why_the_model_is_away(folder, monkeypatch):
+    async def refuse(*_):
+        message = "the endpoint answers with the status 503"
+        raise Unready(message)
+
+    monkeypatch.setattr(ScopedSearch, "advance_index", refuse)
+    with Memory(folder) as memory:
+        memory.count(user="ann")
+        monkeypatch.setattr(memory, "_patience", 0)
+        with pytest.raises(Unavailable, match="status 503"):
+            memory.wait_indexed(user="ann")
 
 
 def test_the_import_names_the_command_that_indexes(folder, tmp_path, capsys):

@@ -185,6 +185,18 @@ def test_a_flagged_text_blocks_no_other_and_a_flagged_query_goes_by_words(endpoi
     assert f"status {status}" in caplog.text
 
 
+@pytest.mark.parametrize("user", ["ann", "bob"])
+def test_indexing_with_another_model_than_the_folders_is_refused_and_sends_no_text(endpoint, tmp_path, user):
+    with Memory(tmp_path, model="api:mini") as memory:
+        memory.conversation("monday", user="ann").add("user", "I like tea")
+        memory.add("Bob likes coffee", user="bob")
+        assert (memory.wait_indexed(user="ann"), memory.wait_indexed(user="bob")) == (1, 1)
+    endpoint.embedded.clear()
+    with Memory(tmp_path, model="api:other") as memory, pytest.raises(Unavailable, match="vectors of api:mini"):
+        memory.wait_indexed(user=user)
+    assert not {"I like tea", "Bob likes coffee"}.intersection(endpoint.embedded)
+
+
 def test_a_slow_answer_names_its_setting_and_does_not_keep_a_program_from_ending(endpoint, tmp_path):
     asked, answer = threading.Event(), threading.Event()
 
