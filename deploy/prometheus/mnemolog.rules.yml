@@ -107,7 +107,7 @@ groups:
         expr: increase(mnemolog_unembedded_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} texts could not be embedded and will not be found by searches"
+          summary: "{{ $value }} texts could not be embedded and are found by their words only"
           runbook: docs/operations.md#mnemologunembedded
 
       - alert: MnemologSweepMissed
