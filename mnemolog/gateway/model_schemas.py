@@ -8,7 +8,7 @@ from typing import Any
 
 from pydantic import BaseModel, TypeAdapter
 from pydantic.json_schema import GenerateJsonSchema
-from pydantic_core.core_schema import WithDefaultSchema
+from pydantic_core.core_schema import TaggedUnionSchema, WithDefaultSchema
 
 Schema = dict[str, Any]
 COMPONENTS = "#/components/schemas/"
@@ -25,6 +25,10 @@ class _Generator(GenerateJsonSchema):
         return {
             key: value for key, value in super().default_schema(schema).items() if (key, value) != ("default", None)
         }
+
+    def tagged_union_schema(self, schema: TaggedUnionSchema) -> Schema:
+        """Leave out the discriminator: it names definitions, and these are written out or renamed."""
+        return {key: value for key, value in super().tagged_union_schema(schema).items() if key != "discriminator"}
 
 
 def describe_request(model: type[BaseModel], without: Collection[str] = ()) -> Schema:

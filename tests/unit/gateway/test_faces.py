@@ -304,6 +304,7 @@ def test_the_document_is_whole() -> None:
     for name in re.findall(r'"\$ref": "([^"]*)"', text):
         assert name.removeprefix("#/components/schemas/") in document["components"]["schemas"]
     assert "$defs" not in text
+    assert '"discriminator"' not in text, "its mapping has references, too"
     entries = [(path, one) for path, methods in document["paths"].items() for one in methods.values()]
     assert len({one["operationId"] for _, one in entries}) == len(entries)
     for path, one in entries:
