@@ -24,7 +24,7 @@ _EXTRAS = {
         *("prometheus_client", "qdrant_edge", "rich", "safetensors", "starlette", "tokenizers", "uvicorn"),
     },
 }
-_SHARED = {"cryptography", "filelock", "jwt", "msgpack", "prometheus_client", "rich", "starlette", "uvicorn"}
+_SHARED = {"cryptography", "filelock", "jwt", "msgpack", "numpy", "prometheus_client", "rich", "starlette", "uvicorn"}
 """Libraries that come with both `embedded` and `workers`."""
 
 
