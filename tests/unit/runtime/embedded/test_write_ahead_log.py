@@ -50,6 +50,14 @@ def list_texts(folder: Path) -> set[str]:
         return {entry.text for entry in memory.list(user="ann")}
 
 
+def read_at_one_moment(folder: Path) -> dict[str, bytes]:
+    """Return the database's files as a crash would leave them. The holder may checkpoint while they are read."""
+    earlier = None
+    while (files := {file.name: file.read_bytes() for file in folder.glob("mnemolog.db*")}) != earlier:
+        earlier = files
+    return files
+
+
 def test_writes_survive_a_crash_after_the_program_has_read_its_own_files(tmp_path: Path) -> None:
     """Reading them drops SQLite's locks, so that a plain reader would delete the write-ahead log when it closes."""
     subprocess.run([sys.executable, "-c", _CRASHING_WRITER, str(tmp_path), _READER], check=True)
@@ -103,6 +111,6 @@ def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffi
             (folder / f"mnemolog.db{suffix}").unlink()
         memory.add("after", user="ann")
         (tmp_path / "copy").mkdir()
-        for file in folder.glob("mnemolog.db*"):
-            (tmp_path / "copy" / file.name).write_bytes(file.read_bytes())
+        for name, content in read_at_one_moment(folder).items():
+            (tmp_path / "copy" / name).write_bytes(content)
     assert list_texts(tmp_path / "copy") == list_texts(folder) == {"before", "after"}
