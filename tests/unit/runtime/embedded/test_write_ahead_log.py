@@ -107,6 +107,7 @@ def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffi
     folder = tmp_path / "memory"
     with Memory(folder) as memory:
         memory.add("before", user="ann")
+        memory.wait_indexed(user="ann")  # By then, the indexing thread has opened its own connection.
         for suffix in suffixes:
             (folder / f"mnemolog.db{suffix}").unlink()
         memory.add("after", user="ann")
