@@ -13,6 +13,8 @@ from typing import Self
 
 WINDOWS = sys.platform == "win32"
 _POLL_SECONDS = 0.02
+_PROBE_SECONDS = 1.0
+"""How long `acquire` waits for those who only look whether the lock is taken."""
 _open_locks: set[FileLock] = set()
 
 
@@ -34,12 +36,14 @@ class FileLock:
 
         if self._descriptor is not None:
             return False
-        deadline = time.monotonic() + timeout
-        self._descriptor = self._open()
-        _open_locks.add(self)
+        since = time.monotonic()
+        descriptor = self._open()
         locked = False
         try:
-            while not (locked := lock_descriptor(self._descriptor, blocking=False)) and time.monotonic() < deadline:
+            while not (locked := lock_descriptor(descriptor, blocking=False)):
+                overdue = time.monotonic() - since - timeout
+                if overdue >= _PROBE_SECONDS or (overdue >= 0 and _has_holder(descriptor)):
+                    break
                 time.sleep(_POLL_SECONDS)
         finally:
             if not locked:
@@ -59,11 +63,11 @@ class FileLock:
         """Return whether anybody has the lock, also on a read-only disk. Raises OSError."""
         probe = FileLock(self.path, create=False)
         try:
-            return not probe.acquire()
+            return _has_holder(probe._open())
         except (FileNotFoundError, NotADirectoryError):
             return False
         finally:
-            probe.release()
+            probe._close()
 
     def write_note(self, note: str) -> None:
         """Replace the note of a lock that this object has. Raises OSError."""
@@ -88,12 +92,14 @@ class FileLock:
         self.release()
 
     def _open(self) -> int:
-        if self._create:
-            return os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
-        try:
-            return os.open(self.path, os.O_RDWR)  # NFS locks only what is open for writing
+        try:  # NFS locks only what is open for writing
+            self._descriptor = os.open(self.path, os.O_RDWR | (os.O_CREAT if self._create else 0), 0o600)
         except OSError:
-            return os.open(self.path, os.O_RDONLY)
+            if self._create:
+                raise
+            self._descriptor = os.open(self.path, os.O_RDONLY)
+        _open_locks.add(self)
+        return self._descriptor
 
     def _close(self) -> None:
         descriptor = self._descriptor
@@ -101,6 +107,28 @@ class FileLock:
         _open_locks.discard(self)
         if descriptor is not None:
             os.close(descriptor)
+
+
+def _has_holder(descriptor: int) -> bool:
+    """Return whether a file is locked, by locking it for a moment.
+
+    That lock is a shared one where the system has them, so that two who look do not take each other for the holder.
+    """
+    if sys.platform == "win32":
+        from filelock import lock_descriptor, unlock_descriptor
+
+        if not lock_descriptor(descriptor, blocking=False):
+            return True
+        unlock_descriptor(descriptor)
+    else:
+        import fcntl
+
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+        fcntl.flock(descriptor, fcntl.LOCK_UN)
+    return False
 
 
 def fsync_path(path: Path) -> None:

@@ -28,7 +28,7 @@ def wait_while_wanted(folder: Path, is_unused: Callable[[], bool]) -> None:
     with suppress(OSError):
         while not is_unused():
             is_locked = handover.is_locked()
-            if is_locked and was_locked:  # once may be a guest that looks at the lock, too
+            if is_locked and was_locked:  # on Windows, once may be a guest that looks at the lock, too
                 return
             was_locked = is_locked
             time.sleep(_LOOK_SECONDS)
