@@ -113,13 +113,24 @@ class FolderFiles:
 
     def log(self) -> SqliteLog:
         """Open the log. Raises Unavailable, or Corrupt if it is missing or truncated."""
+        with self._opening() as frozen:
+            self._check_there()
+            self._check_place()
+            with self.translate_errors():
+                self._check_whole(frozen=frozen)
+                return SqliteLog(self.database, now, frozen=frozen)
+
+    @contextmanager
+    def _opening(self) -> Iterator[bool]:
+        """Tell whether a new connection must be a frozen one. Raises Fenced if the folder `is_removed`.
+
+        It asks afterwards, too: if a file goes meanwhile, SQLite reports a failing disk, or begins a second log.
+        """
         self.require_in_place()
-        self._check_there()
-        self._check_place()
-        with self.translate_errors():
-            frozen = self.is_frozen()
-            self._check_whole(frozen=frozen)
-            return SqliteLog(self.database, now, frozen=frozen)
+        try:
+            yield self.opened_frozen or self.is_frozen()
+        finally:
+            self.require_in_place()
 
     def open_frozen(self) -> bool:
         """If the folder `is_frozen`, read it without its lock from now on; return whether it is."""
@@ -225,12 +236,13 @@ class FolderFiles:
 
     def connection(self) -> sqlite3.Connection:
         """Open a connection that does not flush to disk itself; the log's connection does that."""
-        self.require_in_place()
-        return connect_frozen(self.database) if self.is_frozen() else connect(self.database, durable=False)
+        with self._opening() as frozen:
+            return connect_frozen(self.database) if frozen else connect(self.database, durable=False)
 
     def usage(self) -> SqliteUsage:
         """Open the usage log. Raises Unavailable."""
-        return SqliteUsage(self.database, frozen=self.is_frozen())
+        with self._opening() as frozen:
+            return SqliteUsage(self.database, frozen=frozen)
 
     def token_key(self) -> bytes:
         """Return the key that signs access tokens. It is created at first use, readable by its owner only.

@@ -85,7 +85,7 @@ class CheckpointThread:
     """Checkpoints the write-ahead log in the background, after another thread has reported its commits."""
 
     def __init__(self, connect: Callable[[], sqlite3.Connection], path: Path, *, beside: bool | None = None) -> None:
-        """`connect` opens a connection to the file at `path`.
+        """`connect` opens a connection to the file at `path`, which any thread may use.
 
         `beside` says whether to checkpoint while others commit; by default, if this version of SQLite allows it.
         """
@@ -97,16 +97,18 @@ class CheckpointThread:
         self._rows = 0
         self._due = threading.Event()
         self._stopping = False
+        self._connections: list[sqlite3.Connection] = []
         self._thread = threading.Thread(target=self._run, name="mnemolog-folding")
 
     def start(self) -> None:
-        """Start the thread."""
+        """Open the thread's connections here, so that the caller learns of a failure, and start it."""
         if not self._beside:
             _log.debug(
                 "SQLite %s cannot checkpoint during commits (https://sqlite.org/wal.html#walresetbug): commits"
                 " wait some milliseconds now and then; SQLite 3.51.3 or newer avoids that",
                 sqlite3.sqlite_version,
             )
+        self._connections.extend(self._connect() for _ in range(2))
         self._thread.start()
 
     def record_commit(self, rows: int, erased: int = 0) -> None:
@@ -122,10 +124,11 @@ class CheckpointThread:
         self._due.set()
         if self._thread.is_alive():
             self._thread.join()
+        while self._connections:
+            self._connections.pop().close()
 
     def _run(self) -> None:
-        database = self._connect()
-        locking = self._connect()
+        database, locking = self._connections
         try:
             while self._due.wait() and not self._stopping:
                 self._due.clear()
@@ -136,9 +139,6 @@ class CheckpointThread:
                     _log.warning("the write-ahead log cannot be checkpointed now: %s", error)
         except sqlite3.DatabaseError as error:
             self.damage = error
-        finally:
-            database.close()
-            locking.close()
 
     def _fold(self, database: sqlite3.Connection, locking: sqlite3.Connection) -> None:
         if not self._beside:

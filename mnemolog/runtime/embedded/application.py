@@ -85,7 +85,8 @@ class EmbeddedApplication:
 
         self.index = IndexThread(open_sources, make_lazy_index(folder, settings), projected=core.projected, watch=watch)
         self._retention = self._make_retention() if maintains else None
-        self._beside = [HostedThread("mnemolog-usage", UsageFlusher(counted, FolderDeployment(settings).usage))]
+        deployment = FolderDeployment(settings, folder)
+        self._beside = [HostedThread("mnemolog-usage", UsageFlusher(counted, deployment.usage))]
         checking = SelfCheck(folder.connection, core.store, folder.path / "last-whole", now)
         if maintains:
             self._beside.append(HostedThread("mnemolog-self-check", checking))
@@ -111,7 +112,7 @@ class EmbeddedApplication:
         self._checking = checking
         self._backend = Backend(
             settings=settings,
-            deployment=FolderDeployment(settings),
+            deployment=deployment,
             store=core.store,
             propose=propose_each(core.commands.submit),
             search=WatchedSearch(self.search, watch.metrics),

@@ -37,9 +37,10 @@ class FolderDeployment:
 
     partitions = 1
 
-    def __init__(self, settings: Settings) -> None:
-        """Does not open anything yet."""
+    def __init__(self, settings: Settings, held: FolderFiles | None = None) -> None:
+        """A holder passes the folder as it has opened it, so that no usage is written beside a deleted log."""
         self._settings = settings
+        self._held = held
 
     @property
     def address(self) -> tuple[str, ...]:
@@ -113,7 +114,7 @@ class FolderDeployment:
     @asynccontextmanager
     async def usage(self) -> AsyncIterator[Usage]:
         """Open the tables of the usage log."""
-        usage = require_folder(self._settings).usage()
+        usage = (self._held or require_folder(self._settings)).usage()
         try:
             yield usage
         finally:

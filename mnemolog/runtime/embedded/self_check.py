@@ -15,6 +15,7 @@ import logging
 import sqlite3
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 from mnemolog.audit.verification.some_streams import StreamSubset
@@ -87,15 +88,15 @@ class SelfCheck:
         self._stopping.set()
 
     async def _run_forever(self) -> None:
-        database = self._connect()
-        try:
+        with ExitStack() as stack:
+            database = None
             checked = -1
             at = 0.0
             while True:
-                await asyncio.sleep(
-                    min(_FIRST_PAUSE_SECONDS, self._between)
-                )  # a server has other work right after its start
+                # A server has other work right after its start.
+                await asyncio.sleep(min(_FIRST_PAUSE_SECONDS, self._between))
                 try:
+                    database = database or stack.enter_context(closing(self._connect()))
                     (version,) = database.execute("PRAGMA data_version").fetchone()  # changes with each write by others
                     if version != checked or self._views or self._facts or time.monotonic() - at > _RECHECK_SECONDS:
                         await self.round()
@@ -105,8 +106,6 @@ class SelfCheck:
                 except (OSError, sqlite3.OperationalError) as error:
                     _log.warning("the views could not be compared with the log: %s", error)
                 await asyncio.sleep(self._between)
-        finally:
-            database.close()
 
     async def round(self) -> None:
         """Check everything once."""

@@ -19,6 +19,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from mnemolog.domain.values.errors import Fenced
+
 _log = logging.getLogger(__name__)
 _JOIN_SECONDS = 1.0
 _LOADING_SECONDS = 10.0
@@ -135,6 +137,8 @@ class HostedThread:
         try:
             with open_runner(lambda: self._loop) as runner:
                 runner.run(self._hosted.run())
+        except Fenced:  # the folder's files are gone, which the log's thread reports
+            return
         except BaseException as error:  # noqa: BLE001 -- the thread ends, and the process must know
             if isinstance(error, RuntimeError) and _is_shutting_down():
                 return

@@ -12,11 +12,11 @@ import math
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 
 from mnemolog.domain.ports.storage import Embedder, Log, Store, Vectors
-from mnemolog.domain.values.errors import Fenced, Unavailable
+from mnemolog.domain.values.errors import Fenced, MnemologError, Unavailable
 from mnemolog.projections.embedding.batching import LOT, cores
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.runtime.data_folder import FolderFiles
@@ -50,6 +50,13 @@ Begun = Callable[[Log, Store, int], Awaitable[None]]
 
 async def _do_nothing(log: Log, store: Store, partition: int) -> None:
     """Do nothing."""
+
+
+def _report_waiting(condition: PartitionHealth, error: MnemologError) -> None:
+    """Show the reason in the health check, and log it once instead of at every attempt."""
+    if condition.waiting != str(error):
+        _log.warning("indexing of partition %d waits: %s", condition.partition, error)
+    condition.report_blocked(str(error))
 
 
 def open_folder_index(folder: FolderFiles, embedder: Embedder) -> Vectors:
@@ -195,8 +202,15 @@ class IndexThread:
 
     async def _main(self) -> None:
         try:
-            with suppress(Fenced):  # the folder's files are gone, which the log's thread reports
-                await self._follow_log()
+            while not self._stopping.is_set():
+                try:
+                    await self._follow_log()
+                except Fenced:  # the folder's files are gone, which the log's thread reports
+                    break
+                except MnemologError as error:  # the log cannot be opened now
+                    for condition in self.conditions:
+                        _report_waiting(condition, error)
+                    await self._ended.wait_for(0, _RETRY_SECONDS)
         finally:
             await self.loading.close()
 
@@ -223,10 +237,10 @@ class IndexThread:
                     prepared = True
                     condition.report_progress(condition.at)
                 await self._follow(log, store, condition)
+            except Fenced:
+                return
             except Unavailable as error:  # log or views are unavailable; nothing is lost
-                if condition.waiting != str(error):  # told once, not every second
-                    _log.warning("indexing of partition %d waits: %s", partition, error)
-                condition.report_blocked(str(error))
+                _report_waiting(condition, error)
                 await asyncio.sleep(_RETRY_SECONDS)
             except BaseException as error:  # whatever the error is, even a panic of the engine: try again
                 if isinstance(error, asyncio.CancelledError) and self._stopping.is_set():

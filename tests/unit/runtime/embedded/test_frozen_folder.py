@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from mnemolog import Memory
 from mnemolog.cli.main import main
+from mnemolog.runtime.data_folder import FolderFiles
 
 pytestmark = pytest.mark.unit
 
@@ -52,6 +54,18 @@ def test_it_is_read_on_a_full_disk_and_written_when_there_is_room(folder: Path) 
     assert "Traceback" not in done.stderr
     with Memory(folder) as memory:
         assert [entry.text for entry in memory.list()] == ["Ann likes tea.", "There is room again."]
+
+
+def test_a_frozen_folder_makes_no_file_when_room_returns_during_an_opening(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its reader has no lock, so it must not open the database for writing."""
+    answers = iter([False, False, True])  # the opening, the check before a connection, and any further question
+    monkeypatch.setattr("mnemolog.runtime.data_folder.has_room", lambda *_: next(answers))
+    files = FolderFiles(folder)
+    assert files.open_frozen()
+    with closing(files.connection()):
+        assert not files.write_ahead_log.exists()
 
 
 def test_it_is_backed_up_without_a_change(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

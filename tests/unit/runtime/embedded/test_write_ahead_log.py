@@ -7,6 +7,7 @@ import os
 import sqlite3
 import subprocess
 import sys
+import threading
 from contextlib import closing
 from pathlib import Path
 
@@ -107,7 +108,6 @@ def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffi
     folder = tmp_path / "memory"
     with Memory(folder) as memory:
         memory.add("before", user="ann")
-        memory.wait_indexed(user="ann")  # By then, the indexing thread has opened its own connection.
         for suffix in suffixes:
             (folder / f"mnemolog.db{suffix}").unlink()
         memory.add("after", user="ann")
@@ -115,3 +115,29 @@ def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffi
         for name, content in read_at_one_moment(folder).items():
             (tmp_path / "copy" / name).write_bytes(content)
     assert list_texts(tmp_path / "copy") == list_texts(folder) == {"before", "after"}
+
+
+@pytest.mark.parametrize("thread", ["mnemolog-vectors", "mnemolog-usage", "mnemolog-self-check"])
+def test_a_log_that_is_deleted_while_a_thread_connects_is_no_crash(
+    tmp_path: Path, thread: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """These threads connect after the folder has been opened, and SQLite tells them of a failing disk."""
+    written, deleted = threading.Event(), threading.Event()
+    is_frozen = FolderFiles.is_frozen  # the last question before a connection is made
+
+    def delete_first(folder: FolderFiles) -> bool:
+        if threading.current_thread().name == thread and not deleted.is_set():
+            assert written.wait(60)
+            folder.write_ahead_log.unlink()
+            deleted.set()
+        return is_frozen(folder)
+
+    monkeypatch.setattr(FolderFiles, "is_frozen", delete_first)
+    with Memory(tmp_path) as memory:
+        memory.add("before", user="ann")
+        written.set()
+        assert deleted.wait(60)
+        memory.add("after", user="ann")
+        assert {hit.text for hit in memory.search("before after", user="ann")} == {"before", "after"}
+    assert [record.message for record in caplog.records if record.exc_info] == []
+    assert list_texts(tmp_path) == {"before", "after"}

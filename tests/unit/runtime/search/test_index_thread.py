@@ -155,6 +155,23 @@ def test_an_index_whose_engine_has_failed_is_opened_again(
     until(lambda: not some.check_health() and found(some) == {three} and not soiled.exists())
 
 
+def test_a_log_that_cannot_be_opened_at_first_is_waited_for(
+    run: Run, data: Path, begin: Callable[..., IndexThread], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Meanwhile the health check has the reason."""
+
+    def refuse(_: FolderFiles) -> Log:
+        message = "the disk is full"
+        raise Unavailable(message)
+
+    memory = kept(run, data)
+    with monkeypatch.context() as disk:
+        disk.setattr(FolderFiles, "log", refuse)
+        some = begin()
+        until(lambda: some.check_health() == {"search": "the disk is full"})
+    until(lambda: not some.check_health() and found(some) == {memory})
+
+
 def test_an_index_that_is_lost_has_come_nowhere(run: Run, data: Path, begin: Callable[..., IndexThread]) -> None:
     """A new one is waited for until it is filled: no search is answered by how far the old one had come."""
 
