@@ -24,6 +24,7 @@ from mnemolog.client.person_import import Imported
 from mnemolog.client.recall import Context, GivenItems, MessageHits, Sources
 from mnemolog.client.requests import ClientRequest, Name
 from mnemolog.client.retention import Days, RetentionPolicy, RetentionPreview, get_policy, preview_policy, set_policy
+from mnemolog.client.synchronous import Memory
 from mnemolog.client.transport import FolderOptions, Token, Verify, merge_settings, open_transport
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
 
@@ -599,6 +600,13 @@ class AsyncMemory:
                     return request.result(answer)
             await asyncio.sleep(wait)
         raise AssertionError
+
+
+def borrow_memory(memory: Memory) -> AsyncMemory:
+    """Return coroutines for an open `Memory`. Both use one transport, so closing either closes both."""
+    borrowed = AsyncMemory.__new__(AsyncMemory)
+    vars(borrowed).update({name: vars(memory)[name] for name in ("_transport", "_patience", "_answered")})
+    return borrowed
 
 
 class AsyncConversation:

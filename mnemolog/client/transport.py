@@ -192,7 +192,7 @@ class FolderTransport:
 
 
 def _require_place(where: object) -> None:
-    """Refuse what is no path or URL. The usual mistake is to hand a `Memory` to a framework's adapter."""
+    """Refuse what is no path or URL."""
     if not isinstance(where, str | os.PathLike):
-        message = f"a {type(where).__name__} is no folder or URL; an adapter takes one of these, or an AsyncMemory"
+        message = f"a {type(where).__name__} is no folder or URL"
         raise Invalid(message)

@@ -14,7 +14,8 @@ from typing import Any, TypeVar
 
 from pydantic_core import to_jsonable_python
 
-from mnemolog.client import AsyncMemory, Entry, Invalid, NotFound
+from mnemolog.client import AsyncMemory, Entry, Invalid, Memory, NotFound
+from mnemolog.client.asynchronous import borrow_memory
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -33,6 +34,17 @@ class NotJson(Invalid, TypeError):
 
     def __init__(self, cause: object) -> None:
         super().__init__(f"only what JSON can say can be kept: {cause}")
+
+
+def open_memory(
+    memory: Memory | AsyncMemory | str | os.PathLike[str] | None, token: str | None
+) -> tuple[AsyncMemory, bool]:
+    """Return the memory that an adapter was given or has opened, and whether the adapter must close it."""
+    if isinstance(memory, Memory):
+        return borrow_memory(memory), False
+    if isinstance(memory, AsyncMemory):
+        return memory, False
+    return AsyncMemory(memory, token=token), True
 
 
 def to_json_values(value: Mapping[str, Any]) -> dict[str, Any]:

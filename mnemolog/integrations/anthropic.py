@@ -23,8 +23,8 @@ from typing import Any
 
 from anthropic.lib.tools import BetaAbstractMemoryTool, BetaAsyncAbstractMemoryTool, ToolError
 
-from mnemolog.client import AsyncMemory, Conflict, Entry, MnemologError
-from mnemolog.integrations._shared import find_by_key, iter_entries, remove_entry, run_blocking
+from mnemolog.client import AsyncMemory, Conflict, Entry, Memory, MnemologError
+from mnemolog.integrations._shared import find_by_key, iter_entries, open_memory, remove_entry, run_blocking
 
 _ROOT = "/memories"
 _EMPTY = "(an empty file)"
@@ -40,7 +40,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
 
     def __init__(
         self,
-        memory: AsyncMemory | str | os.PathLike[str] | None = None,
+        memory: Memory | AsyncMemory | str | os.PathLike[str] | None = None,
         *,
         user: str,
         token: str | None = None,
@@ -50,12 +50,11 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
     ) -> None:
         """`user` is whose files these are. With `retire`, deleted ones can be restored. `cache_control` is the SDK's.
 
-        `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
+        `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
         """
         super().__init__(cache_control=cache_control)
-        self._own = not isinstance(memory, AsyncMemory)
-        self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
+        self._memory, self._own = open_memory(memory, token)
         self._user = user
         self._agent = agent
         self._retire = retire
@@ -248,7 +247,7 @@ class MnemologMemoryTool(BetaAbstractMemoryTool):
 
     def __init__(
         self,
-        memory: AsyncMemory | str | os.PathLike[str] | None = None,
+        memory: Memory | AsyncMemory | str | os.PathLike[str] | None = None,
         *,
         user: str,
         token: str | None = None,

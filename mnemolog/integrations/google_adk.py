@@ -26,13 +26,14 @@ from google.adk.memory.memory_entry import MemoryEntry
 from google.adk.sessions import Session
 from google.genai import types
 
-from mnemolog.client import AsyncMemory, Conflict, ContextItem, Entry, Hit, Invalid, NotFound
+from mnemolog.client import AsyncMemory, Conflict, ContextItem, Entry, Hit, Invalid, Memory, NotFound
 from mnemolog.client.requests import LONGEST_QUERY
 from mnemolog.integrations._recall import recall_messages
 from mnemolog.integrations._shared import (
     find_by_id,
     find_by_key,
     map_concurrently,
+    open_memory,
     remove_entry,
     repair_text,
     to_json_values,
@@ -46,7 +47,7 @@ class MnemologMemoryService(BaseMemoryService):
 
     def __init__(
         self,
-        memory: AsyncMemory | str | os.PathLike[str] | None = None,
+        memory: Memory | AsyncMemory | str | os.PathLike[str] | None = None,
         *,
         token: str | None = None,
         agent: str | None = None,
@@ -57,11 +58,10 @@ class MnemologMemoryService(BaseMemoryService):
 
         With `chats`, a search also finds messages of the conversations between the person and this agent.
 
-        `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
+        `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
         """
-        self._own = not isinstance(memory, AsyncMemory)
-        self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
+        self._memory, self._own = open_memory(memory, token)
         self._agent = agent
         self._retire = retire
         self._chats = chats

@@ -32,10 +32,10 @@ from langgraph.config import get_config
 from langgraph.runtime import Runtime
 from langgraph.types import Command
 
-from mnemolog.client import AsyncMemory, Context, NotFound, turns
+from mnemolog.client import AsyncMemory, Context, Memory, NotFound, turns
 from mnemolog.client.requests import Name, format_name
 from mnemolog.integrations._recall import ContextOptions, check_options, join_instructions, merge_given
-from mnemolog.integrations._shared import repair_text, run_blocking
+from mnemolog.integrations._shared import open_memory, repair_text, run_blocking
 
 _STATE_KEY: Final = "mnemolog_turn"
 
@@ -60,7 +60,7 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
 
     def __init__(
         self,
-        memory: AsyncMemory | str | os.PathLike[str] | None = None,
+        memory: Memory | AsyncMemory | str | os.PathLike[str] | None = None,
         *,
         user: Name | Callable[[Runtime[Any]], Name],
         token: str | None = None,
@@ -71,12 +71,11 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
 
         The conversation is the run's `thread_id`. `options`, such as `budget`, are those of `Memory.context`.
 
-        `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
+        `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
         """
         self._options = check_options(options)
-        self._own = not isinstance(memory, AsyncMemory)
-        self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
+        self._memory, self._own = open_memory(memory, token)
         self._user = user
         self._agent = agent
 

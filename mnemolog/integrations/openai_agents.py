@@ -28,10 +28,10 @@ from agents.memory.session import await_session_mutation
 from agents.memory.session_settings import SessionSettings, coerce_session_settings, resolve_session_limit
 from agents.run_config import CallModelData, ModelInputData
 
-from mnemolog.client import AsyncMemory, Invalid, Message, MnemologError, NotFound, turns
+from mnemolog.client import AsyncMemory, Invalid, Memory, Message, MnemologError, NotFound, turns
 from mnemolog.client.requests import MOST_AT_ONCE, PAGE, format_name
 from mnemolog.integrations._recall import ContextOptions, check_options, join_instructions, merge_given
-from mnemolog.integrations._shared import NotJson, fit_text, measure_json, repair_text
+from mnemolog.integrations._shared import NotJson, fit_text, measure_json, open_memory, repair_text
 
 Item = dict[str, Any]
 _ROLES = {"user": "user", "assistant": "assistant", "system": "system", "developer": "system"}
@@ -57,20 +57,19 @@ class MnemologSession:
         session_id: str,
         *,
         user: str,
-        memory: AsyncMemory | str | os.PathLike[str] | None = None,
+        memory: Memory | AsyncMemory | str | os.PathLike[str] | None = None,
         token: str | None = None,
         agent: str = "assistant",
         session_settings: SessionSettings | dict[str, Any] | None = None,
     ) -> None:
         """`session_id` names the conversation, `user` its user.
 
-        `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes and several sessions can
-        share. Its default is in MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
+        `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes and several sessions
+        can share. Its default is in MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
         """
         self.session_id = session_id
         self.session_settings = coerce_session_settings(session_settings or {})
-        self._own = not isinstance(memory, AsyncMemory)
-        self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
+        self._memory, self._own = open_memory(memory, token)
         self._talk = self._memory.conversation(session_id, user=user, agent=agent)
         self._whose = {"name": self._talk.name, "user": format_name("user", user), "agent": format_name("agent", agent)}
         self._recalled: _Recalled | None = None

@@ -22,10 +22,18 @@ from strands import tool
 from strands.memory.types import MemoryEntry, MemoryStore, SearchOptions
 from strands.types.tools import AgentTool
 
-from mnemolog.client import AsyncMemory, Entry, Invalid
+from mnemolog.client import AsyncMemory, Entry, Invalid, Memory
 from mnemolog.client.requests import LONGEST_QUERY
 from mnemolog.integrations._recall import recall_messages
-from mnemolog.integrations._shared import MAX_HITS, find_by_id, find_by_key, remove_entry, repair_text, to_json_values
+from mnemolog.integrations._shared import (
+    MAX_HITS,
+    find_by_id,
+    find_by_key,
+    open_memory,
+    remove_entry,
+    repair_text,
+    to_json_values,
+)
 
 _HITS = 10
 _MAX_TOOL_NAME = 64
@@ -37,7 +45,7 @@ class MnemologMemoryStore(MemoryStore):
 
     def __init__(  # noqa: PLR0913 -- the framework's own fields, by name
         self,
-        memory: AsyncMemory | str | os.PathLike[str] | None = None,
+        memory: Memory | AsyncMemory | str | os.PathLike[str] | None = None,
         *,
         user: str,
         token: str | None = None,
@@ -55,7 +63,7 @@ class MnemologMemoryStore(MemoryStore):
         With `chats`, a search also finds messages of the conversations between the person and this agent.
         The arguments from `name` to `extraction` are those of Strands' stores.
 
-        `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
+        `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises Invalid and the errors of `AsyncMemory`.
         """
         if not name.strip():
@@ -67,8 +75,7 @@ class MnemologMemoryStore(MemoryStore):
         self.max_search_results = max_search_results
         self.writable = writable
         self.extraction = extraction
-        self._own = not isinstance(memory, AsyncMemory)
-        self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
+        self._memory, self._own = open_memory(memory, token)
         self._user = user
         self._agent = agent
         self._retire = retire

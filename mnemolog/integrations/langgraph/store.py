@@ -22,7 +22,7 @@ from langgraph.store.base import (
     validate_op_namespace,
 )
 
-from mnemolog.client import AsyncMemory, Entry, NotFound
+from mnemolog.client import AsyncMemory, Entry, Memory, NotFound
 from mnemolog.client.requests import LONGEST_QUERY
 from mnemolog.integrations._shared import (
     CONCURRENCY,
@@ -31,6 +31,7 @@ from mnemolog.integrations._shared import (
     find_by_key,
     iter_entries,
     map_concurrently,
+    open_memory,
     remove_entry,
     run_blocking,
     to_json_values,
@@ -60,7 +61,7 @@ class MnemologStore(BaseStore):
 
     def __init__(
         self,
-        memory: AsyncMemory | str | os.PathLike[str] | None = None,
+        memory: Memory | AsyncMemory | str | os.PathLike[str] | None = None,
         *,
         token: str | None = None,
         agent: str = "langgraph",
@@ -74,13 +75,12 @@ class MnemologStore(BaseStore):
         `fields` are the fields of a value that can be searched; by default all. `mode` is that of `Memory.search`; only
         the scores of "meaning" are comparable between people. With `retire`, deleted items can be restored.
 
-        `memory` is a folder, a server's URL, or an `AsyncMemory`, which the caller closes. Its default is in
+        `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Stores with different `agent` share no data. Raises the errors of
         `AsyncMemory`.
         """
         self._layout = Layout(user_from)
-        self._own = not isinstance(memory, AsyncMemory)
-        self._memory = memory if isinstance(memory, AsyncMemory) else AsyncMemory(memory, token=token)
+        self._memory, self._own = open_memory(memory, token)
         self._agent = agent
         self._fields = fields
         self._retire = retire
