@@ -7,10 +7,10 @@ are there before them, and a learned memory is never stored without the links fr
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from heapq import merge
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
@@ -27,6 +27,7 @@ from mnemolog.domain.export_format import (
     omit_defaults,
 )
 from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.packing import pack, take_within
 from mnemolog.domain.values.rules import COMMAND_LIMIT
 from mnemolog.domain.values.schema import nonempty
 from mnemolog.domain.values.times import from_text
@@ -35,7 +36,6 @@ PART_BYTES = COMMAND_LIMIT // 4
 """A part has at most this size, unless it is a single row."""
 _SLICE_BYTES = COMMAND_LIMIT // 2
 _REQUEST_BYTES = COMMAND_LIMIT * 3 // 4
-_Row = TypeVar("_Row", bound=BaseModel)
 Record = ExportedMemory | ExportedMessage
 
 
@@ -130,7 +130,7 @@ def slice_history(row: ExportedMemory, on_problem: Callable[[str], None]) -> lis
     rows = []
     start = 0
     while start < len(row.history):
-        end = start + len(next(_split_rows(row.history[start : start + STEP_LIMIT], _SLICE_BYTES)))
+        end = start + len(take_within(row.history[start : start + STEP_LIMIT], _SLICE_BYTES, measure))
         while end > start and end - 1 in undone:
             end -= 1
         if end == start:
@@ -163,13 +163,13 @@ def split_export(export: PersonExport, on_problem: Callable[[str], None]) -> Ite
         for row in order_records(export)
         for part in (slice_history(row, on_problem) if isinstance(row, ExportedMemory) else [row])
     )
-    for rows in _split_rows(records, PART_BYTES):
+    for rows in pack(records, PART_BYTES, measure):
         memories = [row for row in rows if isinstance(row, ExportedMemory)]
         messages = [row for row in rows if isinstance(row, ExportedMessage)]
         yield PersonExport(user=export.user, memories=memories, messages=messages)
-    for spaces in _split_rows(export.spaces, PART_BYTES):
+    for spaces in pack(export.spaces, PART_BYTES, measure):
         yield PersonExport(user=export.user, spaces=spaces)
-    for sessions in _split_rows((part for row in export.sessions for part in _slice_session(row)), PART_BYTES):
+    for sessions in pack((part for row in export.sessions for part in _slice_session(row)), PART_BYTES, measure):
         parents = {row.space for row in sessions}
         spaces = [
             ExportedSpace(id=row.id, deduplication_key=row.deduplication_key, was_sent=True)
@@ -186,23 +186,7 @@ def split_export(export: PersonExport, on_problem: Callable[[str], None]) -> Ite
 
 def _slice_session(row: ExportedSession) -> Iterator[ExportedSession]:
     """An extraction that is due must wait for the last events."""
-    *earlier, last = [*_split_rows(row.events, PART_BYTES)] or [[]]
+    *earlier, last = [*pack(row.events, PART_BYTES, measure)] or [[]]
     extraction = None if row.extraction == "due" else row.extraction
     yield from (row.model_copy(update={"events": events, "extraction": extraction}) for events in earlier)
     yield row.model_copy(update={"events": last})
-
-
-def _split_rows(rows: Iterable[_Row], most_bytes: int) -> Iterator[list[_Row]]:
-    """Yield the rows in lists of at most this size, unless a single one is larger."""
-    part: list[_Row] = []
-    part_bytes = 0
-    for row in rows:
-        row_bytes = measure(row)
-        if part and part_bytes + row_bytes > most_bytes:
-            yield part
-            part = []
-            part_bytes = 0
-        part.append(row)
-        part_bytes += row_bytes
-    if part:
-        yield part

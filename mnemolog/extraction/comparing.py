@@ -14,6 +14,7 @@ from itertools import count, islice, product
 from string import ascii_uppercase
 from typing import NamedTuple
 
+from mnemolog.domain.values.packing import pack
 from mnemolog.extraction.model import (
     InvalidAnswer,
     Meter,
@@ -23,7 +24,6 @@ from mnemolog.extraction.model import (
     WindowExceeded,
     format_json,
 )
-from mnemolog.extraction.pieces import pack
 from mnemolog.extraction.reading import SENTENCE_LENGTH
 
 _log = logging.getLogger(__name__)

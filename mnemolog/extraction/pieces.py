@@ -5,8 +5,8 @@ Sizes are bytes of UTF-8, which follow the number of tokens across scripts far b
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from typing import NamedTuple, TypeVar
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from mnemolog.domain.values.schema import nonempty
 from mnemolog.domain.values.times import DAY, to_text
@@ -15,7 +15,6 @@ from mnemolog.extraction.model import format_json
 _NAME_LENGTH = 40
 _WEEKDAYS = ("Thursday", "Friday", "Saturday", "Sunday", "Monday", "Tuesday", "Wednesday")
 """From 1 January 1970 on, and whatever the locale is."""
-T = TypeVar("T")
 
 
 class TranscriptLine(NamedTuple):
@@ -63,19 +62,3 @@ def split_line(line: TranscriptLine, size: int) -> Iterator[TranscriptLine]:
             part = part._replace(text=part.text[: next(filter(None, ends), None)])
         yield part
         start += len(part.text)
-
-
-def pack(items: Iterable[T], size: int, measure: Callable[[T], int]) -> Iterator[list[T]]:
-    """Yield the items in order, in lists of at most this size; a larger item by itself."""
-    piece: list[T] = []
-    used = 0
-    for item in items:
-        length = measure(item)
-        if piece and used + length > size:
-            yield piece
-            piece = []
-            used = 0
-        piece.append(item)
-        used += length
-    if piece:
-        yield piece

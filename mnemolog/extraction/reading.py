@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from pydantic import BaseModel
 
+from mnemolog.domain.values.packing import pack
 from mnemolog.extraction.model import (
     InvalidAnswer,
     Meter,
@@ -22,7 +23,7 @@ from mnemolog.extraction.model import (
     WindowExceeded,
     format_json,
 )
-from mnemolog.extraction.pieces import TranscriptLine, pack, split_line
+from mnemolog.extraction.pieces import TranscriptLine, split_line
 
 if TYPE_CHECKING:
     from mnemolog.extraction.citing import Embed

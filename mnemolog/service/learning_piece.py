@@ -9,7 +9,8 @@ from mnemolog.domain.aggregates.message import SPOKEN_ROLES, Conversation
 from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd, Queries
 from mnemolog.domain.speech import extract_speech
-from mnemolog.extraction.pieces import TranscriptLine, format_date, pack, split_line
+from mnemolog.domain.values.packing import pack
+from mnemolog.extraction.pieces import TranscriptLine, format_date, split_line
 
 _CONTEXT_SHARE = 8
 """An earlier message takes at most this part of a piece."""

@@ -26,11 +26,12 @@ from mnemolog.domain.speech import strip_machinery
 from mnemolog.domain.values.conditions import parse
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
+from mnemolog.domain.values.packing import pack
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import to_text
 from mnemolog.extraction.backoff import Backoff
 from mnemolog.extraction.model import ModelUnavailable
-from mnemolog.extraction.pieces import TranscriptLine, format_date, pack, split_line
+from mnemolog.extraction.pieces import TranscriptLine, format_date, split_line
 from mnemolog.extraction.reading import ExtractedSentence, Reading, normalize
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import ServiceError

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Generator, Sequence
 from typing import NamedTuple, Protocol, TypeVar, cast, runtime_checkable
 
@@ -12,7 +13,12 @@ from mnemolog.domain.ports.storage import Embedder
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.model_traits import NO_LIMITS, Limits
 
+_log = logging.getLogger(__name__)
 _T = TypeVar("_T")
+
+
+class TextRefused(ValueError):
+    """An endpoint does not take a text. The message has the endpoint's reason, and nothing of the text."""
 
 
 class Tokens(NamedTuple):
@@ -78,3 +84,12 @@ def advance(steps: Steps) -> Sequence[Encoding] | Exception | None:
         raise
     except Exception as error:  # noqa: BLE001 -- no error of a model may stop the other texts
         return error
+
+
+def report_unembedded(kind: str, identifier: str, error: Exception) -> None:
+    """Log that a memory or a message gets no vector. Only an unexpected error needs its traceback."""
+    failure = f"{kind} {identifier} cannot be embedded and is found by its words only"
+    if isinstance(error, TextRefused):
+        _log.error("%s: %s", failure, str(error))
+    else:
+        _log.error("%s", failure, exc_info=error)

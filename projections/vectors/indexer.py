@@ -22,7 +22,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Executor
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryErased, MemoryUpdated
 from mnemolog.domain.aggregates.message import MessageErased, message_of
@@ -39,9 +39,10 @@ from mnemolog.domain.ports.storage import (
 )
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.packing import take_within
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import own_id
-from mnemolog.projections.embedding.encoding import Encoding, Steps, advance, encode_in_steps
+from mnemolog.projections.embedding.encoding import Encoding, Steps, advance, encode_in_steps, report_unembedded
 from mnemolog.projections.views import keys as names
 
 _log = logging.getLogger(__name__)
@@ -65,7 +66,6 @@ _LOOKING = 0.2
 _LOOKAHEAD_PAUSE_SECONDS = 0.2
 """Seconds between looks ahead while a batch is being embedded."""
 
-_Sized = TypeVar("_Sized")
 Between = Callable[[], Awaitable[None]]
 OnIndexed = Callable[[Sequence[FactRecord], float], None]
 """Called with the records of a batch and the seconds that it took, for metrics."""
@@ -294,7 +294,7 @@ class Indexer:
             if len(lot) > 1:
                 return await self._embed_singly(lot, between)
             self.failed += 1
-            _log.error("memory %s cannot be embedded and is found by its words only", lot[0].id, exc_info=encodings)
+            report_unembedded("memory", lot[0].id, encodings)
             return []
         return [Point(one.id, one.version, one.scope, vector) for one, (vector, *_) in zip(lot, encodings, strict=True)]
 
@@ -312,17 +312,6 @@ class Indexer:
         if self._room.threads is None:
             return advance(steps)
         return await asyncio.get_running_loop().run_in_executor(self._room.threads, advance, steps)
-
-
-def take_within(items: Sequence[_Sized], most: int, size: Callable[[_Sized], int]) -> list[_Sized]:
-    """Return the first items whose sizes add up to at most `most`, but at least one."""
-    taken: list[_Sized] = []
-    for item in items:
-        most -= size(item)
-        if taken and most < 0:
-            break
-        taken.append(item)
-    return taken
 
 
 def _is_about_memory(record: FactRecord) -> bool:

@@ -20,11 +20,11 @@ from mnemolog.domain.aggregates.message import MessageAdded
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.storage import Embedder, Point, Scope, Store
 from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.packing import take_within
 from mnemolog.domain.values.records import FactRecord
-from mnemolog.projections.embedding.encoding import Encoding, advance, encode, encode_in_steps
+from mnemolog.projections.embedding.encoding import Encoding, advance, encode, encode_in_steps, report_unembedded
 from mnemolog.projections.recall.message_vectors import MessageVectors, cut_for_model
 from mnemolog.projections.recall.token_vectors import pack_tokens
-from mnemolog.projections.vectors.indexer import take_within
 from mnemolog.projections.views import keys
 
 _log = logging.getLogger(__name__)
@@ -243,6 +243,6 @@ class MessageIndexer:
             if len(new) > 1:
                 encodings |= await self._encode({identifier: text}, {})
             else:
-                _log.error("message %s cannot be embedded and is found by its words only", identifier, exc_info=outcome)
+                report_unembedded("message", identifier, outcome)
                 encodings[text] = Encoding([0.0] * self._embedder.dimension)
         return encodings

@@ -10,15 +10,17 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import NamedTuple
 
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.ports.storage import Embedder, Log, Scope, Store, VectorHit, Vectors, embedded_part
+from mnemolog.projections.embedding.encoding import TextRefused
 from mnemolog.projections.vectors.indexer import Indexer, changes
 from mnemolog.projections.views import keys
 
 _SAMPLES = 25
-_NEIGHBOURS = 25
+_PAGE_FACTS = 250
 _TOP = 10
 _SAME_SIMILARITY = 0.99
 
@@ -125,12 +127,10 @@ class Reindexer:
         """Return memories from the whole range that was indexed, whose texts have not changed since."""
         end = self._filled[partition]
         drawn = set[tuple[str, str, int]]()
-        for _ in range(_SAMPLES):
-            start = self._random.randrange(end) if end else 0
-            records = await self._log.facts(partition, start, _NEIGHBOURS)
-            texts, _ = changes([record for record in records if record.offset < end])
-            for identifier, (tenant, version, _) in list(texts.items())[:1]:
-                drawn.add((keys.memory(tenant, identifier), tenant, version))
+        starts = {0, *(self._random.randrange(end) for _ in range(_SAMPLES - 1) if end)}
+        for start, below in pairwise([*sorted(starts), end]):
+            if first := await self._find_first_text(partition, start, below):
+                drawn.add(first)
         found = sorted(drawn)
         rows = await self._store.rows(partition, [key for key, _, _ in found])
         return [
@@ -139,7 +139,19 @@ class Reindexer:
             if row is not None and "agent" in row and row.get("text_version") == version
         ]
 
+    async def _find_first_text(self, partition: int, start: int, below: int) -> tuple[str, str, int] | None:
+        """Return the key, tenant and version of the first memory in a range, which may have only messages for long."""
+        while start < below and (records := await self._log.facts(partition, start, min(below - start, _PAGE_FACTS))):
+            texts, _ = changes([record for record in records if record.offset < below])
+            for identifier, (tenant, version, _) in texts.items():
+                return keys.memory(tenant, identifier), tenant, version
+            start = records[-1].offset + 1
+        return None
+
 
 async def _search_sample(index: Index, sample: _Sample) -> Sequence[VectorHit]:
-    (vector,) = index.embedder.embed([embedded_part(sample.text)])
+    try:
+        (vector,) = index.embedder.embed([embedded_part(sample.text)])
+    except TextRefused:  # The index has no vector of it either.
+        return []
     return await index.vectors.search(sample.scope, vector, _TOP)

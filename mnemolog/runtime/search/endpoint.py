@@ -26,7 +26,7 @@ from mnemolog.domain.ports.storage import QueryText
 from mnemolog.domain.values.errors import Unready
 from mnemolog.domain.values.schema import Json
 from mnemolog.projections.embedding.batching import normalise_vector
-from mnemolog.projections.embedding.encoding import Encoding, Steps, encode, run_steps
+from mnemolog.projections.embedding.encoding import Encoding, Steps, TextRefused, encode, run_steps
 from mnemolog.projections.embedding.model_files import API_PREFIX
 from mnemolog.runtime.model_endpoint import PATIENCE_SECONDS, ModelEndpoint, NoReply, Reply
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
@@ -184,7 +184,7 @@ class EndpointEmbedder:
             groups += [batch[len(batch) // 2 :], batch[: len(batch) // 2]]
 
     def _apply_outcome(self, window: _Window, call: _Call) -> _Paused[None]:
-        """Give the call a window's vector if it need not be asked for whole. Raises ValueError if it is to blame."""
+        """Give the call a window's vector if it need not be asked for whole. Raises TextRefused if it is to blame."""
         outcome = call.outcomes.get(window)
         if not isinstance(outcome, _Refusal):
             if outcome is not None:
@@ -200,8 +200,7 @@ class EndpointEmbedder:
         elif len(outcome.replies) >= _REFUSALS_TO_BLAME:
             message = f"the embeddings endpoint refuses this text: {outcome.find_usual()[1]}"
             if not call.is_query:
-                _log.warning("%s", message)  # The log leaves out the text of an exception.
-                raise ValueError(message)
+                raise TextRefused(message)
             _log.warning("a query is searched by its words only, because %s", message)
             call.vectors[window] = np.zeros(self.dimension, np.float32)
 

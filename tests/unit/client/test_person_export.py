@@ -157,11 +157,11 @@ def test_a_released_export_keeps_its_links_and_what_was_erased_stays_so(target, 
     chat.delete_message(uncited.id)
     assert [entry.text for entry in target.list(user="ann")] == ["Ann likes coffee.", "Noted: I live in Oslo."]
 
-    def cut_before_memories(rows, _):
+    def cut_before_memories(rows, *_):
         yield from ([*part] for _, part in groupby(rows, type))
 
     if in_parts:
-        monkeypatch.setattr("mnemolog.domain.export_parts._split_rows", cut_before_memories)
+        monkeypatch.setattr("mnemolog.domain.export_parts.pack", cut_before_memories)
     before = target.export(user="ann")
     assert target.import_person(released_export).kept == 3
     assert target.export(user="ann") == before

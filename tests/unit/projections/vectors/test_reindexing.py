@@ -7,10 +7,11 @@ import asyncio
 import pytest
 
 from mnemolog.domain.ports.audit import ignore_progress
+from mnemolog.projections.embedding.encoding import TextRefused
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.reindexing import Index, Reindexer
-from tests.support.wishes import add_memory, delete_memory, update_memory
+from tests.support.wishes import add_memory, add_message, delete_memory, update_memory
 from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
@@ -42,3 +43,33 @@ def test_a_text_that_many_memories_have_is_found() -> None:
     asyncio.run(work.fill(new))
     compared = asyncio.run(work.compare(new, None))
     assert compared.found == compared.asked > 10
+
+
+@pytest.mark.parametrize("messages_before", [0, 1_000])
+def test_the_only_memory_among_many_messages_is_asked_for(messages_before: int) -> None:
+    """With no sample, any new index would count as good."""
+    plant, embedder = Pipeline(), HashingEmbedder()
+    wishes = [add_message(f"message {number}") for number in range(2_000)]
+    wishes.insert(messages_before, add_memory("likes tea"))
+    plant.say(*wishes)
+    plant.project()
+    work = Reindexer(plant.log, plant.store, 1, ignore_progress, 0)
+    new = Index(InMemoryVectors(embedder.dimension), embedder)
+    asyncio.run(work.fill(new))
+    compared = asyncio.run(work.compare(new, None))
+    assert (compared.asked, compared.found) == (1, 1)
+
+
+def test_a_text_that_the_new_endpoint_refuses_counts_as_not_found() -> None:
+    class Refusing(HashingEmbedder):
+        def embed(self, _texts):
+            raise TextRefused
+
+    plant, embedder = Pipeline(), Refusing()
+    plant.say(add_memory("my card is 4111"))
+    plant.project()
+    work = Reindexer(plant.log, plant.store, 1, ignore_progress, 0)
+    new = Index(InMemoryVectors(embedder.dimension), embedder)
+    asyncio.run(work.fill(new))
+    compared = asyncio.run(work.compare(new, None))
+    assert (compared.asked, compared.found, compared.good) == (1, 0, False)

@@ -182,7 +182,9 @@ def test_a_flagged_text_blocks_no_other_and_a_flagged_query_goes_by_words(endpoi
         assert [hit.id for hit in memory.search("tea", user="ann", mode="meaning")] == [tea.id]
         assert memory.search("4111", user="ann")[0].id == card.id
     assert f"memory {card.id} cannot be embedded" in caplog.text
-    assert f"status {status}" in caplog.text
+    (record,) = {record.message: record for record in caplog.records if card.id in record.message}.values()
+    assert f"status {status}" in record.message
+    assert not record.exc_info
 
 
 @pytest.mark.parametrize("user", ["ann", "bob"])
