@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from bench.peers import install_peers
 from bench.recall import everyday
-from bench.recall.data import Chat, read_chats
+from bench.recall.data import Chat, read_chats, read_preferences
 from bench.recall.peers import PACKAGES, PEERS
 from mnemolog import Memory
 from mnemolog.domain.ports.storage import Embedder
@@ -27,6 +27,7 @@ from mnemolog.runtime.search.model import load_embedder
 from mnemolog.runtime.settings.settings import Settings
 
 _CHATS_WITH_PREFERENCES = 4
+_PREFEVAL_SETS = 3 * _CHATS_WITH_PREFERENCES
 
 
 class Result(NamedTuple):
@@ -74,10 +75,11 @@ def _count_whole_turns(chat: Chat, ids: set[str]) -> Result:
 
 
 def measure(
-    chats: Iterable[Chat], folder: Path, peers: Sequence[str], *, with_everyday: bool
+    chats: Iterable[Chat], folder: Path, peers: Sequence[str], prefeval: Path | None, *, with_everyday: bool
 ) -> Iterator[everyday.Figures]:
     """Yield the figures of each question or turn, by what they measure."""
     embedder = load_embedder(Settings(data=folder)) if peers else None
+    public = read_preferences(prefeval, _PREFEVAL_SETS) if prefeval else []
     with Memory(folder / "memory") as memory:
         for number, chat in enumerate(chats):
             user = str(number)
@@ -93,8 +95,11 @@ def measure(
             if with_everyday:
                 yield everyday.measure_idle_turns(memory, user)
                 yield everyday.measure_times(memory, user, chat)
-            if with_everyday and number < _CHATS_WITH_PREFERENCES:
-                yield everyday.measure_preferences(memory, user, with_reply=number % 2 == 1)
+            if number < _CHATS_WITH_PREFERENCES:
+                sets = [("preferences", everyday.TURNS["preferences"])] if with_everyday else []
+                sets += [("PrefEval", pairs) for pairs in public[number::_CHATS_WITH_PREFERENCES]]
+                for name, pairs in sets:
+                    yield everyday.measure_preferences(memory, user, pairs, name, with_reply=number % 2 == 1)
         if with_everyday:
             yield everyday.measure_chinese(memory, "chinese")
 
@@ -105,6 +110,7 @@ def main() -> int:
     parser.add_argument("path", type=Path, help="LoCoMo's locomo10.json, or BEAM's folder chats/100K")
     parser.add_argument("--tuning", action="store_true", help="the half that the ranking was tuned on, not the other")
     parser.add_argument("--everyday", action="store_true", help="also small talk, times, preferences and Chinese")
+    parser.add_argument("--prefeval", type=Path, metavar="DIR", help="also PrefEval's folder explicit_preference")
     parser.add_argument("--peers", nargs="*", choices=PEERS, help="also these or all peers, which are installed apart")
     options = parser.parse_args()
     peers = [] if options.peers is None else options.peers or list(PEERS)
@@ -114,7 +120,7 @@ def main() -> int:
     chats = list(read_chats(options.path, tuning=options.tuning))
     figures: everyday.Figures = defaultdict(list)
     with tempfile.TemporaryDirectory() as folder:
-        for measured in measure(chats, Path(folder), peers, with_everyday=options.everyday):
+        for measured in measure(chats, Path(folder), peers, options.prefeval, with_everyday=options.everyday):
             for name, values in measured.items():
                 figures[name] += values
     means = {name: round(statistics.fmean(values), 3) for name, values in figures.items()}

@@ -1,6 +1,8 @@
-"""Read LoCoMo (Maharana et al., snap-research/locomo) and BEAM (Tavakoli et al., mohammadtavakoli78/BEAM).
+"""Read the public data: LoCoMo, BEAM and PrefEval.
 
-Their authors marked the turns that are the evidence for each question. The data is not part of this repository.
+They are by Maharana et al. (snap-research/locomo), Tavakoli et al. (mohammadtavakoli78/BEAM) and Zhao et al.
+(amazon-science/PrefEval). Their authors marked the evidence for each question. The data is not part of this
+repository.
 """
 
 from __future__ import annotations
@@ -45,6 +47,12 @@ def read_chats(path: Path, *, tuning: bool) -> Iterator[Chat]:
     for turns, questions in chats:
         known = {turn.id for turn in turns}
         yield Chat(turns, [(question, evidence & known) for question, evidence in questions if evidence & known])
+
+
+def read_preferences(folder: Path, count: int) -> list[list[tuple[str, str]]]:
+    """Return sets of PrefEval's preferences with their requests: the first of each topic, the second, and so on."""
+    topics = [json.loads(path.read_bytes())[:count] for path in sorted(folder.glob("*.json"))]
+    return [[(one["preference"], one["question"]) for one in row] for row in zip(*topics, strict=True)]
 
 
 def _read_locomo(sample: Any) -> Chat:

@@ -8,7 +8,9 @@ from __future__ import annotations
 import json
 import time
 from collections import defaultdict
+from collections.abc import Sequence
 from datetime import timedelta
+from itertools import cycle
 from pathlib import Path
 
 from bench.recall.data import Chat
@@ -49,19 +51,26 @@ def measure_times(memory: Memory, user: str, chat: Chat) -> Figures:
     return figures
 
 
-def measure_preferences(memory: Memory, user: str, *, with_reply: bool) -> Figures:
-    """Add each preference as a conversation of one line, and return whether a request that needs it finds it."""
-    for number, (preference, _) in enumerate(TURNS["preferences"]):
-        talk = memory.conversation(f"preference-{number}", user=user)
+def measure_preferences(
+    memory: Memory, user: str, pairs: Sequence[Sequence[str]], name: str, *, with_reply: bool
+) -> Figures:
+    """Add each preference as a conversation of one line, and return whether the request that needs it finds it.
+
+    The conversations are erased afterwards.
+    """
+    talks = [memory.conversation(f"preference-{number}", user=user) for number in range(len(pairs))]
+    for talk, (preference, _), reply in zip(talks, pairs, cycle(_REPLIES)):
         talk.add("user", preference)
         if with_reply:
-            talk.add("assistant", _REPLIES[number % len(_REPLIES)])
+            talk.add("assistant", reply)
     wait_for_vectors(memory, user)
     figures: Figures = defaultdict(list)
-    for preference, request in TURNS["preferences"]:
+    for preference, request in pairs:
         hits = memory.search_messages(request, user=user)
-        figures["preferences in 10 hits"].append(any(hit.text == preference for hit in hits))
-        figures["preferences in the context"].append(preference in memory.context(request, user=user).text)
+        figures[f"{name} in 10 hits"].append(any(hit.text == preference for hit in hits))
+        figures[f"{name} in the context"].append(preference in memory.context(request, user=user).text)
+    for talk in talks:
+        talk.delete()
     return figures
 
 
