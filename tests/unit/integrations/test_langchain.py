@@ -157,9 +157,18 @@ def test_an_answer_does_not_bring_back_what_was_taken_back_meanwhile(memory, mid
     assert ("Oslo" not in repr(model.requests[-1])) is is_withdrawn
 
 
-def test_a_synchronous_memory_is_refused_with_what_to_pass_instead(memory):
-    with pytest.raises(Invalid, match="AsyncMemory"):
-        MnemologMiddleware(memory, user="ann")
+def test_an_agent_recalls_through_the_programs_open_memory(memory):
+    memory.add(FACT, user="ann")
+    model = ScriptedModel(replies=["To Oslo."])
+    agent = create_agent(model, middleware=[MnemologMiddleware(memory, user="ann")])
+    agent.invoke({"messages": [("user", QUESTION)]}, {"configurable": {"thread_id": "one"}})
+    assert FACT in model.requests[0][0].text
+    assert list_texts(memory, "one") == [QUESTION, "To Oslo."]
+
+
+def test_what_is_neither_a_memory_nor_a_place_is_refused():
+    with pytest.raises(Invalid, match="a dict is no folder or URL"):
+        MnemologMiddleware({"path": "./memory"}, user="ann")
 
 
 def test_langchains_own_messages_can_be_stored(memory):

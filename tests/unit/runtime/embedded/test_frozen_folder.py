@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from mnemolog import Memory
 from mnemolog.cli.main import main
+from mnemolog.domain.values.errors import Fenced
 from mnemolog.runtime.data_folder import FolderFiles
 
 pytestmark = pytest.mark.unit
@@ -56,16 +56,17 @@ def test_it_is_read_on_a_full_disk_and_written_when_there_is_room(folder: Path) 
         assert [entry.text for entry in memory.list()] == ["Ann likes tea.", "There is room again."]
 
 
-def test_a_frozen_folder_makes_no_file_when_room_returns_during_an_opening(
+def test_a_frozen_folder_is_given_up_when_room_returns_during_an_opening(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its reader has no lock, so it must not open the database for writing."""
-    answers = iter([False, False, True])  # the opening, the check before a connection, and any further question
-    monkeypatch.setattr("mnemolog.runtime.data_folder.has_room", lambda *_: next(answers))
+    answers = iter([False, False])  # at `open_frozen`, and at the check before a connection
+    monkeypatch.setattr("mnemolog.runtime.data_folder.has_room", lambda *_: next(answers, True))
+    monkeypatch.setattr("mnemolog.runtime.data_folder.connect", lambda *_, **__: pytest.fail("opened for writing"))
     files = FolderFiles(folder)
     assert files.open_frozen()
-    with closing(files.connection()):
-        assert not files.write_ahead_log.exists()
+    with pytest.raises(Fenced):
+        files.connection()
 
 
 def test_it_is_backed_up_without_a_change(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
