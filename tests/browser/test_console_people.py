@@ -131,6 +131,17 @@ def test_an_erasure_that_waits_for_a_hold_on_somebody_else_says_so(tab: Tab, off
     person.close()
 
 
+def test_a_click_on_the_navigation_outlasts_a_redraw(browser, tmp_path):
+    """Closing a dialog draws the screen again a moment later, which may be while the mouse button is down."""
+    with House(tmp_path) as house:
+        tab = browser.tab(house.link())
+        tab.see("Erasures")
+        frame = "import(new URL('frame/frame.js', document.querySelector('script[type=module]').src))"
+        tab.eval(f"{frame}.then((frame) => addEventListener('mousedown', frame.showNavigation))")
+        tab.click("Erasures")
+        tab.until("location.hash === '#/erasures'")
+
+
 def test_an_erasure_says_what_remains_and_until_when(browser, tmp_path):
     with House(tmp_path) as house, closing(sqlite3.connect(house.server.data / "mnemolog.db")) as reader:
         wrote(house.agent("planner"), "POST", "/memories", user="ann", text="Likes tea.")
@@ -145,8 +156,8 @@ def test_an_erasure_says_what_remains_and_until_when(browser, tmp_path):
         tab.see("What remains")
         tab.until(r"/files: \d+, until \w+/.test(document.body.innerText)")
         assert "Nothing is left" not in tab.text()
+        tab.click("Close")  # first, as the finished erasure has another button
         reader.rollback()
-        tab.click("Close")
         tab.click("Erasures")
         tab.click("Details")
         tab.see("Overwritten in the files")

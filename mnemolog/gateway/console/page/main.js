@@ -40,7 +40,9 @@ async function showScreen() {
     freezeScreen();
     await (SCREENS[name] ?? showPeople)(...rest);
     const title = $("main").querySelector("h1")?.textContent;
-    if (document.activeElement === document.body) $("main").focus({ preventScroll: true }); // what was chosen is no longer there
+    // What was chosen is no longer there, or was a link to this screen.
+    if (document.activeElement === document.body || $("nav").contains(document.activeElement))
+      $("main").focus({ preventScroll: true });
     document.title = title ? `${title} · mnemolog` : "mnemolog";
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;

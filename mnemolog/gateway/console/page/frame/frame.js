@@ -84,11 +84,20 @@ const PLACES = [
   ["erasures", "Erasures"],
   ["system", "System"],
 ];
+
+/** A link that is replaced while the mouse button is down gets no click, so equal ones stay. */
+function replaceIfChanged(parent, ...children) {
+  const before = [...parent.childNodes];
+  if (before.length !== children.length || children.some((child, n) => !child.isEqualNode(before[n])))
+    parent.replaceChildren(...children);
+}
+
 export function showNavigation() {
   const now = ["person", "talk", "session"].includes(route.path[0]) ? "people" : route.path[0];
   $("rail").hidden = false;
   $("shell").classList.remove("bare");
-  $("nav").replaceChildren(
+  replaceIfChanged(
+    $("nav"),
     h(
       "ul",
       PLACES.map(([path, name]) =>
@@ -96,7 +105,8 @@ export function showNavigation() {
       ),
     ),
   );
-  $("foot").replaceChildren(
+  replaceIfChanged(
+    $("foot"),
     h("span", "Tenant ", h("b", session.tenant)),
     h("span", { title: session.name }, userText(formatActor(session.speaker ?? session.name))),
     ...(session.open ? [h("span.chip.bad", "Authentication is off")] : []),
