@@ -11,6 +11,7 @@ import math
 import time
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Literal
@@ -23,6 +24,7 @@ from mnemolog.domain.erasure.owner import EraseOwner
 from mnemolog.domain.erasure.ranges import Erase, ThingTarget
 from mnemolog.domain.ports.queries import Filter, ThingKind
 from mnemolog.domain.ports.usage import Usage, UsageFilter, UsageRecord, UsageScope
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.schema import Id, Name
 from mnemolog.domain.values.streams import kind_of, own_id
@@ -227,6 +229,10 @@ class Erasures(UseCases):
             fields = {"kind": "tenant", "id": ctx.tenant, "done": "reason" not in more, **counts, **more}
             return Erasure.model_validate(fields)
 
+        # Counted before the first write, which starts the eraser of a folder that a command holds.
+        erasing_at_first = 0
+        with suppress(Unavailable):  # The erasure must be recorded even if a view is away.
+            erasing_at_first = len(await people.finder.find_erasing(ctx.tenant))
         waits_for_inbox = await people.record_tenant_backlog(ctx, self.ports.command_ends)
         extent = await self._find_tenant_edge(ctx)
         if await people.edges.wait_briefly(extent.edge) and await people.edges.wait(ctx, extent.edge):
@@ -237,7 +243,7 @@ class Erasures(UseCases):
         counts["usage_logs"] = await self._anonymize_reads(ctx.tenant, list(held))
         left = Records()
         deleted = await people.finder.find_deleted(ctx.tenant)
-        counts["hidden_before"] = len(await people.finder.find_erasing(ctx.tenant))
+        counts["hidden_before"] = max(erasing_at_first, len(await people.finder.find_erasing(ctx.tenant)))
         worked = False
         async for part in people.finder.find_tenant(ctx.tenant, before_edge(extent), _OWNERS_AT_ONCE):
             left.merge(_take_held(part, held))

@@ -110,7 +110,9 @@ def test_guarantee_7_a_tenant_is_erased_with_what_a_kill_left_hidden(
     bring(data, wishes.erase_owner() if kind == "owner" else wishes.delete_memory(memory))
     cut_short(data)
     if kind == "owner":
-        assert json.loads(run("erase", "tenant", "acme", "--json").out)["erased"]["hidden before"] == 1
+        erased = run("erase", "tenant", "acme", "--json")
+        assert erased.code == 0, erased.err
+        assert json.loads(erased.out)["erased"]["hidden before"] == 1
     else:  # any other command goes on with it, too
         assert "1 memory, the oldest hidden since" in run("retention", "status").out
     assert SECRET.encode() not in bytes_in(data)
