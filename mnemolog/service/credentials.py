@@ -5,7 +5,6 @@ Only the operator creates and revokes them. A secret is told once: the log gets 
 
 from __future__ import annotations
 
-from base64 import urlsafe_b64encode
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from hashlib import sha256
@@ -39,7 +38,6 @@ from mnemolog.service.models import NoArguments
 from mnemolog.service.token_names import make_token_id
 from mnemolog.service.use_case import UseCases, use_case
 
-_SECRET_BYTES = 32
 _ID_BYTES = 6
 _NO_AUTHORITY = "this server grants no keys: its settings name no authority (MNEMOLOG_AUTHORITY_KEY)"
 _NOT_SIGNED = "the key is not known, has been revoked, or has not signed this request"
@@ -170,7 +168,7 @@ class Credentials(UseCases):
         return f"{prefix}-{self.ports.entropy(_ID_BYTES).hex()}"
 
     def _make_secret(self) -> str:
-        return urlsafe_b64encode(self.ports.entropy(_SECRET_BYTES)).decode().rstrip("=")
+        return access.encode_secret(self.ports.entropy(access.SECRET_BYTES))
 
 
 def _check_creation(ctx: Context) -> None:

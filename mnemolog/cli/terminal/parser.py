@@ -43,7 +43,7 @@ _ANYWHERE = {"--data", "--config"}
 _TAKES_A_FILE = {"publish", "import", "backup", "restore"}
 _OPTION = re.compile(r"(--|[\u2013\u2014]{1,2})([A-Za-z][A-Za-z_-]*)(=.*)?", re.DOTALL)
 _DASHED_TOKEN = re.compile(r"-[\w-]{42}")
-"""One token in 64 begins with a dash, and would be taken for an option."""
+"""One in 64 tokens from before 0.2.0 begins with a dash, and would be taken for an option."""
 _CHOICE = re.compile(r"invalid choice: '(.*?)' \(choose from (.*)\)", re.DOTALL)
 
 

@@ -213,7 +213,15 @@ class KeyRevoked(Payload):
     key: str
 
 
-# ---- whose a token is ------------------------------------------------------------------------------------------------
+# ---- secrets, and whose a token is -----------------------------------------------------------------------------------
+
+SECRET_BYTES = 32
+
+
+def encode_secret(entropy: bytes) -> str:
+    """Return random bytes as a secret. It never begins with a dash, which a command line would take for an option."""
+    secret = urlsafe_b64encode(entropy).decode().rstrip("=")
+    return f"_{secret[1:]}" if secret.startswith("-") else secret
 
 
 def token_of(secret: str, user: str) -> str:

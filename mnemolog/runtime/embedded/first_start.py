@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from mnemolog.domain.aggregates.access import CreateToken, NewToken, NewTokenTarget
+from mnemolog.domain.aggregates.access import SECRET_BYTES, CreateToken, NewToken, NewTokenTarget, encode_secret
 from mnemolog.domain.ports.queries import Commands, Filter
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.streams import name_singleton
@@ -77,7 +77,7 @@ async def lacks_credentials(
 
 def first_token(commands: Commands, tenant: str = DEFAULT) -> str:
     """Create an API token for programs of a tenant, and return it. Raises CommandRejected, Unavailable."""
-    secret = secrets.token_urlsafe(32)
+    secret = encode_secret(secrets.token_bytes(SECRET_BYTES))
     target = NewTokenTarget(token=_FIRST_NAME, token_sha256=hashlib.sha256(secret.encode()).hexdigest())
     command = CreateToken(target=target, parts=(NewToken(),))
     require_accepted(asyncio.run(commands.submit(envelope_of(tenant, command))))

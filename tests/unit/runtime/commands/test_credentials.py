@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -33,6 +34,14 @@ def test_a_token_is_printed_once_as_json(run: Run) -> None:
     assert (one["tenant"], one["user"]) == ("acme", "ann")
     assert (one["id"], one["token"]) != (two["id"], two["token"])
     assert one["token"] not in {two["token"], one["id"]}
+
+
+@pytest.mark.parametrize(("kind", "field"), [("clients", "secret"), ("tokens", "token")])
+def test_no_secret_looks_like_an_option(kind: str, field: str, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In URL-safe Base64, a first byte of 0xf8 is written as a dash."""
+    monkeypatch.setattr("secrets.token_bytes", lambda size: b"\xf8" + os.urandom(size - 1))
+    secret = made(run(kind, "create", "--tenant", "acme", "--json"))[field]
+    assert (secret[0], len(secret)) == ("_", 43)
 
 
 def test_guarantee_7_no_name_of_a_person_stands_with_a_token(run: Run, data: Path) -> None:
