@@ -146,10 +146,19 @@ def _fetch(folder: Path) -> None:
 
 
 def free_port() -> int:
-    """Return an unused port."""
-    with socket.socket() as probe:
-        probe.bind((_HOST, 0))
-        return int(probe.getsockname()[1])
+    """Return an unused port, reserved for a server that takes some seconds to start."""
+    return reserve_port(0)
+
+
+def reserve_port(port: int) -> int:
+    """Keep the system from giving a port to others for about a minute; 0 asks for any. Raises OSError if it is in use.
+
+    The side that closes a connection first stays in TIME_WAIT. Only a server that names the port, with SO_REUSEADDR as
+    servers do, can bind it then.
+    """
+    with socket.create_server((_HOST, port)) as listener, socket.create_connection(listener.getsockname()):
+        listener.accept()[0].close()
+        return int(listener.getsockname()[1])
 
 
 @dataclass(frozen=True, slots=True)

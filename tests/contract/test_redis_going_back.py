@@ -5,6 +5,7 @@ import contextlib
 
 import pytest
 
+from deploy.stack.kafka import free_port
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import Position
@@ -13,7 +14,7 @@ from mnemolog.projections.redis_store import store
 from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.projections.redis_store.earlier_releases import ABANDONED_SECONDS, AbandonedViews, EarlierViews
 from mnemolog.projections.redis_store.store import RedisStore
-from tests.support.redis_servers import RedisServer, free_port
+from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.contract

@@ -29,7 +29,7 @@ from tests.simulation.clients import TENANTS
 from tests.support import wishes
 from tests.support.effort import scale_examples
 from tests.support.histories import Told
-from tests.support.redis_servers import RedisServer, free_port
+from tests.support.redis_servers import RedisServer, find_cluster_port
 from tests.support.redis_stores import Corner
 from tests.unit.pipeline import Pipeline
 
@@ -146,7 +146,7 @@ async def _heard(reader: asyncio.StreamReader, last: str) -> Any:
 @story
 async def test_a_server_in_cluster_mode_takes_every_call() -> None:
     """It refuses calls over several slots by itself, those inside scripts too."""
-    port = free_port()
+    port = find_cluster_port()
     server = RedisServer("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no", port=port)
     try:
         for first in range(0, 16_384, 1024):

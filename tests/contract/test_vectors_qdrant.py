@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from qdrant_client import models
 
+from deploy.stack.kafka import free_port
 from mnemolog.domain.ports.storage import Scope, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.qdrant_index.client import Collection, CollectionMissing, connect, models_in
@@ -22,7 +23,6 @@ from mnemolog.projections.qdrant_index.recall import measure_recalls
 from mnemolog.projections.vectors.points import ModelMismatchError
 from tests.contract.points import DIMENSION, MODEL, SCOPE, identifier, point, vector
 from tests.support import qdrants
-from tests.support.redis_servers import free_port
 from tests.support.web import served
 from tests.system.sequencers import story
 

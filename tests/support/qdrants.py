@@ -26,13 +26,13 @@ from typing import Any, TypeVar
 import pytest
 from qdrant_client import AsyncQdrantClient, models
 
+from deploy.stack.kafka import free_port
 from mnemolog.domain.ports.storage import Point, Scope, VectorHit
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.qdrant_index.client import Collection, connect, translate_errors
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from tests.support import containers
 from tests.support.containers import skip_or_fail
-from tests.support.redis_servers import free_port
 from tests.support.used_servers import note_server
 from tests.support.waiting import until
 

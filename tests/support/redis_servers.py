@@ -20,7 +20,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 
-from deploy.stack.kafka import CannotStart
+from deploy.stack.kafka import CannotStart, free_port, reserve_port
 from deploy.stack.redis_program import redis_program
 from tests.support import containers
 from tests.support.containers import skip_or_fail
@@ -125,7 +125,7 @@ def run_cluster() -> Iterator[str]:
     with ExitStack() as stack:
         nodes: dict[int, RedisServer] = {}
         for number in range(3):
-            port = free_port()
+            port = find_cluster_port()
             node = nodes[port] = RedisServer("--cluster-enabled", "yes", port=port)
             stack.callback(node.remove)
             # With equal epochs, a slot that moves before the nodes have settled them may end up without an owner.
@@ -148,12 +148,9 @@ def shared_cluster() -> str:
     return stack.enter_context(run_cluster())
 
 
-def free_port() -> int:
-    """Return a port that is free, as is the port of a cluster's bus above it."""
+def find_cluster_port() -> int:
+    """Return a reserved port, with the port of a cluster's bus above it."""
     while True:
-        with socket.socket() as probe, socket.socket() as bus:
-            probe.bind(("127.0.0.1", 0))
-            port: int = probe.getsockname()[1]
-            with suppress(OSError, OverflowError):
-                bus.bind(("127.0.0.1", port + _BUS_OFFSET))
-                return port
+        port = free_port()
+        with suppress(OSError, OverflowError):
+            return reserve_port(port + _BUS_OFFSET) - _BUS_OFFSET

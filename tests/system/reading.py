@@ -12,7 +12,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.support.redis_servers import free_port
+from deploy.stack.kafka import free_port
 
 LATER = "2099-01-01T00:00:00Z"
 ANN = {"agentID": "assistant", "invokerID": "ann"}

@@ -8,7 +8,7 @@ import sys
 
 import httpx
 
-from tests.support.redis_servers import free_port
+from deploy.stack.kafka import free_port
 from tests.support.waiting import until
 
 

@@ -14,12 +14,12 @@ import pytest
 from cryptography import x509
 from redis import Redis, RedisError
 
+from deploy.stack.kafka import free_port
 from deploy.stack.redis_program import redis_program
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport, connect
 from tests.support.certificates import Authority
-from tests.support.redis_servers import free_port
 from tests.support.secured import USER
 from tests.support.waiting import until
 from tests.system.deciding import Deciding

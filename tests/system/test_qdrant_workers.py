@@ -21,13 +21,14 @@ from pathlib import Path
 import httpx
 import pytest
 
+from deploy.stack.kafka import free_port
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.qdrant_index.client import Collection, connect
 from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.brokers import Kafka
 from tests.support.qdrants import QdrantServer, start_own
-from tests.support.redis_servers import RedisServer, free_port
+from tests.support.redis_servers import RedisServer
 from tests.system.gateways import Workers, gateway, surround
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(1_200)]

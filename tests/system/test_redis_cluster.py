@@ -13,6 +13,7 @@ from redis.asyncio import Redis
 from redis.crc import key_slot
 from redis.exceptions import MovedError
 
+from deploy.stack.kafka import free_port
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
@@ -23,7 +24,7 @@ from tests.contract.test_store import story
 from tests.contract.test_store_redis import same_answers, same_store
 from tests.doubles.store import MemoryStore
 from tests.support.histories import Told
-from tests.support.redis_servers import SLOTS, free_port, run_cluster, shared_cluster
+from tests.support.redis_servers import SLOTS, run_cluster, shared_cluster
 from tests.support.redis_stores import Corner
 
 pytestmark = pytest.mark.system

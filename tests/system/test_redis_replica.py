@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from deploy.stack.kafka import free_port
 from mnemolog.domain.values.errors import Unavailable
-from tests.support.redis_servers import RedisServer, free_port
+from tests.support.redis_servers import RedisServer
 from tests.system.test_redis import Deployment, counted, story
 
 pytestmark = pytest.mark.system
