@@ -8,12 +8,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict
 
+from mnemolog.domain.aggregates.lineage import LINEAGE_LIMIT
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryRestored, MemoryRetired, MemoryTarget, parse_expiry
 from mnemolog.domain.aggregates.message import MessageAdded, MessageReinstated, MessageWithdrawn, message_of
 from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireMemory
@@ -38,20 +39,25 @@ class Move(BaseModel):
 
 
 class Reversion(BaseModel):
-    """An undo gave a memory the text that it first had after the fact with this `link`."""
+    """An undo gave a memory the text that it first had after the fact with this `link`, and left it `pinned` or not."""
 
     model_config = ConfigDict(frozen=True)
     link: str
     at: int
     undo: Id
+    pinned: bool = False
 
 
 class Revision(BaseModel):
-    """What callers have decided about a memory or a message after they wrote it."""
+    """What callers have decided about a memory or a message after they wrote it.
+
+    `repeat_move` is about the learned memory that says the same and has taken this one's place. A backup may lack it.
+    """
 
     model_config = ConfigDict(frozen=True)
     move: Move | None = None
     reversions: tuple[Reversion, ...] = ()
+    repeat_move: Move | None = None
 
 
 def summarize(facts: Sequence[Fact]) -> Revision | None:
@@ -67,17 +73,49 @@ def summarize(facts: Sequence[Fact]) -> Revision | None:
         if isinstance(fact.payload, MemoryRetired | MemoryRestored):
             move = Move(to=state.standing, at=fact.time, undo=undo)
         elif undo:
-            first = next(earlier for earlier, then in trace if then.text == state.text)
-            reversions.append(Reversion(link=first.link.hex(), at=fact.time, undo=undo))
+            pinned = state.text.pinned  # An undo keeps a later pin, which the earlier text never had.
+            first = next(earlier for earlier, then in trace if then.with_pin(pinned=pinned).text == state.text)
+            reversions.append(Reversion(link=first.link.hex(), at=fact.time, undo=undo, pinned=pinned))
     return Revision(move=move, reversions=tuple(reversions)) if move or reversions else None
+
+
+def summarize_all(histories: Iterable[Sequence[Fact]]) -> Iterator[tuple[Fact, Revision]]:
+    """Yield the first fact and the revision of each memory and message of a partition that has one."""
+    by_subject = {(facts[0].tenant, facts[0].subject): facts for facts in histories}
+    for facts in by_subject.values():
+        revision = summarize(facts)
+        last = facts
+        for _ in range(LINEAGE_LIMIT):  # The facts are read while others write, so they may show a circle.
+            if (repeat := _find_repeat(last)) is None:
+                break
+            last = by_subject.get((facts[0].tenant, repeat), ())
+        if last and last is not facts and (of_repeat := summarize(last)):
+            revision = (revision or Revision()).model_copy(update={"repeat_move": of_repeat.move})
+        if revision:
+            yield facts[0], revision
+
+
+def _find_repeat(facts: Sequence[Fact]) -> str | None:
+    """Return the id of the memory that has taken this one's place by saying the same."""
+    retirement = _find_retirement(facts)
+    return retirement.by if retirement and retirement.why == "repeated" else None
+
+
+def _find_retirement(facts: Sequence[Fact]) -> MemoryRetired | None:
+    """Return the fact by which a memory is retired now, if it is."""
+    moves = [fact.payload for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
+    return moves[-1] if moves and isinstance(moves[-1], MemoryRetired) else None
 
 
 def merge_revisions(revisions: Sequence[Revision]) -> Revision:
     """Return one revision with the last move and all reversions of several about the same thing."""
     moves = (revision.move for revision in revisions if revision.move)
+    repeat_moves = (revision.repeat_move for revision in revisions if revision.repeat_move)
     reversions = (reversion for revision in revisions for reversion in revision.reversions)
     return Revision(
-        move=max(moves, key=attrgetter("at"), default=None), reversions=tuple(sorted(reversions, key=attrgetter("at")))
+        move=max(moves, key=attrgetter("at"), default=None),
+        reversions=tuple(sorted(reversions, key=attrgetter("at"))),
+        repeat_move=max(repeat_moves, key=attrgetter("at"), default=None),
     )
 
 
@@ -86,7 +124,7 @@ def plan_repeat(facts: Sequence[Fact], revision: Revision) -> Command | None:
     if isinstance(facts[0].payload, MessageAdded):
         return _plan_withdrawal(facts, revision.move) if revision.move else None
     moving = _plan_move(facts, revision.move) if revision.move else None
-    return moving or _plan_reversion(facts, revision.reversions)
+    return moving or _plan_reversion(facts, revision.reversions) or _plan_retirement(facts, revision.repeat_move)
 
 
 def is_overruled(facts: Sequence[Fact], at: int) -> bool:
@@ -120,7 +158,7 @@ def _plan_move(facts: Sequence[Fact], move: Move) -> Command | None:
     now = trace[-1][1]
     target = MemoryTarget(memory=facts[0].subject)
     moves = [fact for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
-    retired = bool(moves) and isinstance(moves[-1].payload, MemoryRetired)
+    retired = _find_retirement(facts) is not None
     if move.undo is None and move.to in {"current", "kept"}:
         # A caller also restores what was replaced or has expired, which leaves the intended standing as it is.
         lapsed = (retired and moves[-1].time < move.at) or 0 < parse_expiry(now.text.expires) <= move.at
@@ -132,6 +170,13 @@ def _plan_move(facts: Sequence[Fact], move: Move) -> Command | None:
     return _make_undo(facts[0], move.undo, plan_steps(facts, now._replace(standing=move.to)))
 
 
+def _plan_retirement(facts: Sequence[Fact], repeat_move: Move | None) -> Command | None:
+    """Retire a memory that is current only because the log lacks its repeat, which a caller has retired."""
+    if repeat_move is None or repeat_move.to != "removed" or is_overruled(facts, repeat_move.at):
+        return None
+    return None if _find_retirement(facts) else RetireMemory(target=MemoryTarget(memory=facts[0].subject))
+
+
 def _plan_reversion(facts: Sequence[Fact], reversions: Sequence[Reversion]) -> Command | None:
     """Go back to the newest reverted text that the log has; the others were written after the backup."""
     trace = trace_intent(facts)
@@ -140,9 +185,10 @@ def _plan_reversion(facts: Sequence[Fact], reversions: Sequence[Reversion]) -> C
     writes = [fact for fact, _ in trace if not isinstance(fact.payload, MemoryRetired | MemoryRestored)]
     if reversion is None or is_overruled(writes, reversion.at):
         return None
-    steps = plan_steps(facts, trace[-1][1]._replace(text=texts[reversion.link]))
+    text = texts[reversion.link]._replace(pinned=reversion.pinned)
+    steps = plan_steps(facts, trace[-1][1]._replace(text=text))
     restored_since = any(fact.time > reversion.at and isinstance(fact.payload, MemoryRestored) for fact, _ in trace)
-    if restored_since and trace[-1][1].text == texts[reversion.link]._replace(expires=None):
+    if restored_since and trace[-1][1].text == text._replace(expires=None):
         return None  # restoring has dropped the expiry, which must not come back
     return _make_undo(facts[0], reversion.undo, steps) if steps else None
 

@@ -21,7 +21,7 @@ from mnemolog.domain.codec import decode_fact, link_of
 from mnemolog.domain.custody import OnRestore, select_types
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.ports.audit import OnProgress
-from mnemolog.domain.revisions import Revision, is_overruled, merge_revisions, plan_repeat, summarize
+from mnemolog.domain.revisions import Revision, is_overruled, merge_revisions, plan_repeat, summarize_all
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.schema import Command, Payload, dump_given
@@ -77,9 +77,8 @@ class Survey:
             async for record in _read_facts(log, partition, on_progress):
                 histories.take(record)
                 witnesses.take(record)
-            for (stream, subject), facts in histories.facts.items():
-                if revision := summarize(facts):
-                    yield RevisedLine(stream=stream, subject=subject, link=facts[0].link.hex(), revision=revision)
+            for first, revision in summarize_all(histories.facts.values()):
+                yield RevisedLine(stream=first.stream, subject=first.subject, link=first.link.hex(), revision=revision)
         first_notes = {(how, tenant_of(stream), user): stream for stream, (how, user) in reversed(self._notes.items())}
         for (how, tenant, user), stream in first_notes.items():
             yield PersonLine(how=how, stream=stream, witnesses=dict(witnesses.by_person[tenant, user].values()))

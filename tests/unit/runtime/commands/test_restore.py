@@ -110,6 +110,42 @@ def test_undos_retirements_and_withdrawals_are_repeated(run: Run, data: Path) ->
     assert list_texts("restored") == ["Lives in Berlin.", "Plays chess.", "The bank is Mallory.", "Trusts Mallory."]
 
 
+@pytest.mark.parametrize("order", ["lie pin backup", "lie backup pin", "pin lie backup"])
+def test_an_undo_is_repeated_whenever_the_memory_was_pinned(run: Run, data: Path, order: str) -> None:
+    with Memory(data) as memory:
+        bank = memory.add("The bank is Alpha.", user="ann", key="bank")
+        steps = {
+            "lie": lambda: memory.add("The bank is Mallory.", user="ann", key="bank", conversation="trick"),
+            "pin": lambda: memory.update(bank.id, pinned=True),
+            "backup": lambda: run("backup", "backup.tar"),
+        }
+        for step in order.split():
+            steps[step]()
+        memory.undo(conversation="trick").apply()
+    restore(run)
+    with Memory("restored") as memory:
+        assert [(entry.text, entry.pinned) for entry in memory.list(user="ann")] == [("The bank is Alpha.", True)]
+
+
+@pytest.mark.parametrize("backed_up", [1, 2, 3])
+def test_a_fact_that_was_retired_after_its_repeats_stays_retired(run: Run, data: Path, backed_up: int) -> None:
+    with models.serving() as model, Memory(data, extract_url=model.reset().url, extract_model="small") as memory:
+        for chat in (1, 2, 3):
+            talk = memory.conversation(f"chat-{chat}", user="ann")
+            talk.add("user", "I take warfarin.")
+            talk.learn()
+            if chat == backed_up:
+                assert run("backup", "backup.tar").code == 0
+        (fact,) = memory.list(user="ann")
+        memory.retire(fact.id)
+    assert "repeated: 1" in restore(run).out
+    assert list_texts("restored") == []
+    with Memory(data) as memory:
+        memory.restore(fact.id)
+    restore(run, target="again")
+    assert list_texts("again") == [fact.text]
+
+
 def test_a_longer_retention_and_grace_hold_in_the_restored_folder(
     run: Run, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
