@@ -113,7 +113,10 @@ class Recall(UseCases):
         block = await asyncio.to_thread(pack_context, question.text, candidates, request.budget, now)
         items = _describe_lines(block, [*pinned, *(hit.memory for hit in memories)], messages, corrections)
         for scope in scopes:
-            self._record(ctx, scope, query, sum(item.agent == scope.agent for item in items))
+            # Search texts are erased with the data of the agent that asks, so no other agent's record gets a copy.
+            self._record(
+                ctx, scope, query if scope is scopes[0] else None, sum(item.agent == scope.agent for item in items)
+            )
         return TurnContext(
             text=block.text,
             items=items,
@@ -179,7 +182,7 @@ class Recall(UseCases):
         last = [RankedMessage({**row, "content": speech}, math.inf) for row, speech in speeches if speech]
         return last[: request.previous]
 
-    def _record(self, ctx: Context, scope: Scope, query: str, found: int) -> None:
+    def _record(self, ctx: Context, scope: Scope, query: str | None, found: int) -> None:
         self.ports.record_usage(ctx, "search", found, agent=scope.agent, invoker=scope.invoker, query=query)
 
 

@@ -71,6 +71,15 @@ def test_guarantee_7_queries_go_with_what_they_may_repeat(folder: Path, what: st
     assert read_searches(folder) == {"ann": (2, ["later"]), "bob": (1, ["tea"])}
 
 
+def test_guarantee_7_a_question_leaves_no_copy_with_the_other_agents_of_its_context(folder: Path) -> None:
+    with open_with_people(folder) as memory:
+        memory.add("Writes Python.", user="ann", agent="coder", pinned=True)
+        talk = memory.conversation("monday", user="ann")
+        talk.delete_message(talk.begin_turn(QUESTION, also=["coder"]).question.id)
+    assert not find_files(folder, b"lupus")
+    assert read_searches(folder) == {"ann": (2, [])}
+
+
 def test_a_held_person_keeps_the_queries_when_somebody_in_the_same_slot_deletes(folder: Path) -> None:
     slot = slot_of("local", "assistant", "ann")
     neighbour = next(user for user in map(str, count()) if slot_of("local", "assistant", user) == slot)
