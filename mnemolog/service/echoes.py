@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
+from mnemolog.domain.speech import strip_machinery
 from mnemolog.projections.words.telling import find_names, find_telling_words, split_sentences
 from mnemolog.service.paging import iterate_rows
 from mnemolog.service.ports import Ports
@@ -130,11 +131,11 @@ class EchoFinder:
         self._waiting[row["id"]] = _Source(row["id"], {1: carried}, first_hand, row)
 
     async def _read_question(self, answer: MessageRow) -> set[str]:
-        """Return the words of an answer's question. A question that is taken back excuses nothing."""
+        """Return the words of an answer's question, without a context in it. If it is taken back, it has none."""
         if answer["id"] not in self._question_words:
             question = await self._ports.provenance.find_question(self._tenant, answer)
             excuses = question is not None and question["id"] not in self._taken
             self._question_words[answer["id"]] = (
-                find_telling_words(question["content"]) if question and excuses else set()
+                find_telling_words(strip_machinery(question["content"])) if question and excuses else set()
             )
         return self._question_words[answer["id"]]

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from mnemolog.domain.aggregates.undo import SetWithdrawn, Undo, UndoTarget
 from mnemolog.domain.ports.queries import MessageRow, get_version
+from mnemolog.domain.speech import strip_machinery
 from mnemolog.domain.values.ids import proposal_id
 from mnemolog.domain.values.outcomes import Rejected
 from mnemolog.projections.words.telling import find_telling_words
@@ -38,7 +39,7 @@ async def withdraw_late_echo(
     An erased source is gone here, so it counts only if the caller names it in `texts`. If the caller has no text for it
     either, nothing can show that the answer is free of it.
     """
-    asked = {question["id"]: question["content"]} if question else {}
+    asked = {question["id"]: strip_machinery(question["content"])} if question else {}
     versions: dict[str, set[int]] = {identifier: set() for identifier in (*texts, *asked)}
     for item in answer.given or ():
         versions.setdefault(item.id, set()).add(item.version)
