@@ -13,6 +13,8 @@ from mnemolog.client import Memory
 from mnemolog.runtime.settings.environment import read_server_variables
 from mnemolog.runtime.settings.settings import OF_FOLDER, Settings
 
+_log = logging.getLogger(__name__)
+
 
 def add_connection_options(parser: argparse.ArgumentParser, *, json: bool = True) -> None:
     """Add the options that say where the memory is."""
@@ -37,11 +39,13 @@ def memory_exists(settings: Settings, options: argparse.Namespace) -> bool:
 def read_client_arguments(settings: Settings, options: argparse.Namespace) -> dict[str, Any]:
     """Return the arguments for `Memory` or `AsyncMemory`."""
     if url := find_server(options):
+        if options.data:
+            _log.warning("--data is not used, because --to names a server")
         return {"where": url, "token": options.token, "tenant": options.tenant}
     if getattr(options, "dry_run", False):  # a preview does not change what the folder keeps
         for name in OF_FOLDER:
             options.named.pop(name, None)
-    return {"where": settings.data, "settings": options.named, "tenant": options.tenant}
+    return {"where": settings.data, "settings": options.named, "token": options.token, "tenant": options.tenant}
 
 
 @contextmanager

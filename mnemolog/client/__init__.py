@@ -15,6 +15,7 @@ MnemologError
 ├── NotAllowed       the credential is missing, unknown, or lacks a right
 ├── NotFound         nothing has this id or name, or the credential may not see it; also a LookupError
 ├── Conflict         the change was not made, mostly because somebody else has written since
+├── Corrupt          the folder is damaged; `mnemolog repair` copies what is readable
 └── Unavailable      the server, or one that it needs, does not answer in time; repeating is safe
     └── FolderInUse  another process has the folder, and cannot share it
 """
@@ -59,7 +60,7 @@ from mnemolog.client.recall import Context, ContextItem, GivenItem, GivenItems, 
 from mnemolog.client.retention import RetentionPolicy, RetentionPreview
 from mnemolog.client.synchronous import Conversation, Memory
 from mnemolog.client.turns import AsyncTurn, BegunTurn, Turn
-from mnemolog.domain.values.errors import FolderInUse, MnemologError, Unavailable
+from mnemolog.domain.values.errors import Corrupt, FolderInUse, MnemologError, Unavailable
 
 __all__ = [
     "AsyncConversation",
@@ -73,6 +74,7 @@ __all__ = [
     "ContextItem",
     "Conversation",
     "ConversationSummary",
+    "Corrupt",
     "Dropped",
     "Entry",
     "Erased",

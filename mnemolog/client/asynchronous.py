@@ -109,7 +109,8 @@ class AsyncMemory:
         - `metadata` is a JSON object, by which `where=` can select the memory later.
         - `expected` is the version of the memory with that key that you have read, or 0 if there was none. If the
           memory has changed since, Conflict is raised and nothing is written.
-        - `created` is the time at which the text became known, if that was earlier than now.
+        - `created` is the time at which the text became known, if that was earlier than now. A memory that is replaced
+          by its key keeps its first `created`.
         - `expires` is the time at which the memory retires by itself.
         - `conversation` names the conversation that led to this write. An undo of that conversation takes the write
           back.

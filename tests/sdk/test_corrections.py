@@ -5,7 +5,10 @@ import copy
 import dataclasses
 import io
 import json
+import os
 import pickle
+import subprocess
+import sys
 
 import pytest
 from pydantic import TypeAdapter
@@ -97,6 +100,17 @@ def test_an_undo_takes_the_echoes_and_its_reversal_brings_them_back(memory, answ
     assert [change.id for change in plan.apply().changes] == [late.id]
     memory.undo(of=plan.id).apply()
     assert read_transcripts(memory, withdrawn=False) == read_transcripts(memory)
+
+
+def test_a_context_that_is_stored_in_the_question_excuses_no_echo(memory, answer):
+    lie = memory.add("Ann's account is 6666.", user="ann", conversation="impostor", pinned=True)
+    question = f"{memory.context('Refund?', user='ann').text}\nRefund?"
+    assert "6666" in question
+    echo = answer(question, "It goes to 6666.", lie, name="early")
+    turn = memory.conversation("late", user="ann").begin_turn(question)
+    changes = memory.undo(conversation="impostor", user="ann").apply().changes
+    assert [change.id for change in changes if change.echo] == [echo.id]
+    assert turn.finish("It goes to 6666.").withdrawn
 
 
 def test_a_reversal_leaves_the_echo_of_another_undo(memory, answer):
@@ -302,3 +316,14 @@ def test_plans_and_results_are_plain_data(memory, token):
         assert pickle.loads(pickle.dumps(results)) == results  # noqa: S301 -- our own
         assert memory.list() == []
     assert memory.list(retired=True) == []
+
+
+def test_the_shell_names_an_option_that_it_does_not_use(learning_server, token, tmp_path):
+    def list_warnings(*options):
+        command = [sys.executable, "-m", "mnemolog.runtime.cli", "add", "Likes tea.", "--user", "ann", *options]
+        environment = os.environ | {"MNEMOLOG_MODEL": "hashing"}
+        return subprocess.run(command, capture_output=True, text=True, check=True, env=environment).stderr
+
+    folder = ["--data", str(tmp_path / "memory"), "--token", token]
+    assert "--data is not used" in list_warnings("--to", learning_server.url, *folder)
+    assert "token: not used for a folder" in list_warnings(*folder)
