@@ -23,9 +23,10 @@ T = TypeVar("T")
 class ModelUnavailable(MnemologError):
     """The endpoint gave no answer. `counts`: it answers a harmless question, so it may never answer this one."""
 
-    def __init__(self, reason: str, *, counts: bool = False, retry_after: float = 0.0) -> None:
+    def __init__(self, reason: str, *, counts: bool = False, timed_out: bool = False, retry_after: float = 0.0) -> None:
         super().__init__(reason)
         self.counts = counts
+        self.timed_out = timed_out
         self.retry_after = retry_after
 
 

@@ -40,9 +40,10 @@ _ERRORS = range(400, 600)
 class NoReply(MnemologError):
     """The endpoint has not answered. If it was `reached`, it may have worked on the request."""
 
-    def __init__(self, reason: str, *, reached: bool) -> None:
+    def __init__(self, reason: str, *, reached: bool, timed_out: bool = False) -> None:
         super().__init__(reason)
         self.reached = reached
+        self.timed_out = timed_out
 
 
 class Reply(NamedTuple):
@@ -140,7 +141,7 @@ class ModelEndpoint:
             raise NoReply(_explain_unreachable(error), reached=False) from None
         except (TimeoutError, httpx2.TimeoutException):
             reason = f"it has not answered within {self._wait:g} s ({self._wait_setting})"
-            raise NoReply(reason, reached=True) from None
+            raise NoReply(reason, reached=True, timed_out=True) from None
         except (httpx2.HTTPError, ValueError) as error:
             reason = f"its answer broke off, or is larger than {self._limit_bytes >> 20} MiB ({type(error).__name__})"
             raise NoReply(reason, reached=True) from None

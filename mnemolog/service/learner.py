@@ -60,6 +60,15 @@ class Progress:
     readings: dict[int, Reading] = field(default_factory=dict)
     interruptions: int = 0
 
+    def count_interruption(self, error: ModelUnavailable) -> None:
+        """Count a try that has broken off. Raises the error again, unless the next try is to follow at once.
+
+        It does if the endpoint works and has failed quickly, because a short program would never reach the last try.
+        """
+        self.interruptions += error.counts  # A fault of the endpoint never gives a text up.
+        if error.timed_out or not error.counts:
+            raise error
+
 
 class Task(NamedTuple):
     """How to read: with further `instructions`, with another `model` than the usual one, or as a retry."""
@@ -125,7 +134,7 @@ class Learner:
         Raises ModelUnavailable if they are to be tried again, and ServiceError if the tenant's tokens are spent.
         """
         key = hash((task, *lines))
-        if key not in progress.readings:
+        while key not in progress.readings:
             await self.budget.require_tokens(tenant, meter)
             piece_reader = PieceReader(
                 reader=replace(self.reader, model=task.model or self.reader.model),
@@ -138,8 +147,8 @@ class Learner:
             try:
                 progress.readings[key] = await piece_reader.read(lines)
             except ModelUnavailable as error:
-                progress.interruptions += error.counts  # a fault of the endpoint never gives a text up
-                raise
+                progress.count_interruption(error)
+                continue
             except InvalidAnswer as error:
                 _log.warning("the model has failed on a piece of %s: %s", tenant, error)
                 progress.readings[key] = Reading(failed=[line for line in lines if not line.earlier])
@@ -225,12 +234,12 @@ class Learner:
         self, stored: StoredMemories, sentences: Sequence[ExtractedSentence], progress: Progress, meter: Meter
     ) -> list[Link]:
         """If comparing keeps breaking off, the sentences are stored without it."""
-        reader = self.reader if self.replaces and progress.interruptions < INTERRUPTIONS else None
-        try:
-            return await stored.link(sentences, reader, meter)
-        except ModelUnavailable as error:
-            progress.interruptions += error.counts
-            raise
+        while True:
+            reader = self.reader if self.replaces and progress.interruptions < INTERRUPTIONS else None
+            try:
+                return await stored.link(sentences, reader, meter)
+            except ModelUnavailable as error:
+                progress.count_interruption(error)
 
     async def _require_unchanged(self, tenant: str, piece: MessagePiece) -> None:
         """Raise _PieceChanged if a message is erased or withdrawn.

@@ -79,6 +79,7 @@ class _Failure(NamedTuple):
 
     reason: str
     refused: bool = False
+    timed_out: bool = False
 
 
 class _Completion(NamedTuple):
@@ -117,7 +118,9 @@ class ChatEndpoint:
             if outcome.refused:  # An outage may have ended just before the harmless question.
                 outcome = await self._negotiate(model, prompt, meter, vary=vary)
         if isinstance(outcome, _Failure):
-            raise TextRefused(outcome.reason) if outcome.refused else ModelUnavailable(outcome.reason, counts=True)
+            if outcome.refused:
+                raise TextRefused(outcome.reason)
+            raise ModelUnavailable(outcome.reason, counts=True, timed_out=outcome.timed_out)
         if outcome.cut:
             message = "its answer does not end within the limit of tokens"
             raise InvalidAnswer(message)
@@ -136,7 +139,7 @@ class ChatEndpoint:
                 if not error.reached:
                     raise ModelUnavailable(str(error)) from None
                 meter.tokens += _estimate_tokens(request, "") + _ANSWER_TOKENS
-                return _Failure(str(error))
+                return _Failure(str(error), timed_out=error.timed_out)
             if reply.status != HTTPStatus.OK:
                 adapted = next((other for other in dialect.adapt(reply) if other not in tried), None)
                 if adapted is None:

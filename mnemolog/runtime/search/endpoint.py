@@ -66,6 +66,7 @@ class _Window(NamedTuple):
 
 
 _HARMLESS = _Window("", "mnemolog")
+_BROKEN_OFF = Reply(status=0, text="", body=None, retry_after=None)
 
 
 class _Refusal(NamedTuple):
@@ -226,6 +227,8 @@ class EndpointEmbedder:
         try:
             reply = yield from _post_in_steps(self._endpoint, request)
         except NoReply as error:
+            if error.reached and not error.timed_out and len(batch) == 1 and batch[0] != _HARMLESS:
+                return _BROKEN_OFF  # Some servers crash on one text, and are back for the next.
             if error.reached and len(batch) > 1:  # A slow server may manage fewer texts in time.
                 self._batch_windows = len(batch) // 2
                 self._small_batches_until = time.monotonic() + _SMALL_BATCH_SECONDS

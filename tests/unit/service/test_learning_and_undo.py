@@ -140,9 +140,10 @@ def test_an_absent_model_is_waited_for_and_only_a_text_that_breaks_it_off_is_giv
         (hang_up if "tea" in model.questions[-1] else models.take_notes)(request)
 
     _, tea, _ = say("I like rum.", "I like tea.", "My cat is old.")
-    for model.says in [lambda one: models.written(one, 503, b"")] * 6 + [hang_up] * 6 + [hang_up_on_tea] * 4:
+    for model.says in [lambda one: models.written(one, 503, b"")] * 6 + [hang_up] * 6:
         with pytest.raises(ServiceError, match="nothing is lost"):
             learn()
+    model.says = hang_up_on_tea  # One call must get past it, as a short program remembers no earlier tries.
     assert (learn()["failed"], sorted(texts())) == ([tea], ["I like rum.", "My cat is old."])
 
 

@@ -158,6 +158,24 @@ def test_batches_stay_small_for_a_server_that_cannot_finish_large_ones(endpoint,
     assert [len(request["input"]) for _, request in endpoint.requests] == [1, 32, 16, *10 * [8]]
 
 
+def test_a_text_on_which_the_connection_breaks_is_blamed_while_others_pass(endpoint, monkeypatch):
+    monkeypatch.setattr("mnemolog.runtime.search.endpoint._LONGEST_REST_SECONDS", 0)
+    embedder = connect(endpoint)
+
+    def break_off(texts):
+        if "poison" in texts or is_down:
+            raise ConnectionError
+
+    endpoint.judge, is_down = break_off, True
+    for _ in range(10):
+        with pytest.raises(Unready):
+            embedder.embed(["tea"])
+    is_down = False
+    with pytest.raises(ValueError, match="refuses this text"):
+        embedder.embed(["poison"])
+    assert len(embedder.embed(["tea"])) == 1
+
+
 def test_what_was_paid_for_before_an_outage_is_not_sent_again(endpoint):
     embedder = connect(endpoint)
     texts = [f"text number {n}" for n in range(70)]
