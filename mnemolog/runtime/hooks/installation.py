@@ -18,7 +18,11 @@ from mnemolog.domain.values.errors import MnemologError
 from mnemolog.files import WINDOWS, fsync_path
 from mnemolog.runtime.hooks.events import EVENTS
 
-_OURS = re.compile(r"""(?:^|[\s/\\'"])mnemolog(?:\.exe|\.runtime\.cli)?['"]? +hook(?: |$)""")
+_OURS = re.compile(
+    r"""(?:'[^']*?|"[^"]*?|\S*?)(?:(?<![\w.-])mnemolog(?:\.exe)?['"]?|['"]? (?:-P )?-m mnemolog\.runtime\.cli) +hook"""
+    r"""(?: +(?:'[^']*+'|"[^"]*+"|[^\s'"&|;])++)*+ *"""
+)
+"""A command that only runs our hook. One in which the person does more belongs to the person."""
 _INDENT = re.compile(r"^[ \t]+(?=\")", re.MULTILINE)
 
 
@@ -90,7 +94,7 @@ def has_hooks(path: Path) -> bool:
 
 
 def _find_ours(groups: list[Any]) -> list[dict[str, Any]]:
-    return [hook for group in groups for hook in group.get("hooks", []) if _OURS.search(str(hook.get("command")))]
+    return [hook for group in groups for hook in group.get("hooks", []) if _OURS.fullmatch(str(hook.get("command")))]
 
 
 def _remove_hooks(groups: list[Any], hooks: list[dict[str, Any]]) -> None:

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from mnemolog.runtime.hooks.installation import uninstall_hooks
 from tests.support.sandbox import MNEMOLOG, Sandbox
 
 pytestmark = pytest.mark.unit
@@ -66,3 +67,23 @@ def test_hooks_for_both_the_user_and_a_project_get_a_warning(sandbox):
     done = sandbox.run(MNEMOLOG, "hooks", "install", "codex", "--project")
     assert done.returncode == 0
     assert f"{sandbox.home}/.codex/hooks.json has hooks, too" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("command", "is_ours"),
+    [
+        ("mnemolog hook", True),
+        ("'/my tools/mnemolog' hook --data '/a & b' --user 'o'\"'\"'neil'", True),
+        ('"C:/Program Files/mnemolog.exe" hook --data C:/memory', True),
+        ("'/my tools/python' -P -m mnemolog.runtime.cli hook", True),
+        ("notify-send mnemolog hook finished", False),
+        ("./lint.sh && mnemolog hook", False),
+        ("mnemolog hook | tee log", False),
+        ("/bin/my-mnemolog hook", False),
+    ],
+)
+def test_only_our_own_command_is_removed(tmp_path, command, is_ours):
+    path = tmp_path / "hooks.json"
+    path.write_text(json.dumps({"hooks": {"Stop": [{"hooks": [{"type": "command", "command": command}]}]}}))
+    assert uninstall_hooks(path) is is_ours
+    assert ("hooks" not in json.loads(path.read_text())) is is_ours
