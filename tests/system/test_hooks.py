@@ -113,6 +113,19 @@ def test_an_answer_does_not_bring_back_what_was_taken_back_meanwhile(sandbox, wa
         assert "quokka" not in read_context(sandbox.hook(event))
 
 
+def test_an_erasure_withdraws_one_answer_however_long_ago_the_text_was_given(sandbox):
+    with open_memory(sandbox) as memory:
+        memory.add(RULE, user="local")
+    assert RULE in read_context(sandbox.hook(prompt("chat", QUESTION)))
+    sandbox.hook(answer("chat", "Let me look."))
+    sandbox.mnemolog("forget", "--containing", "quokka", "--apply", "--data", sandbox.folder)
+    for text in ("I have erased quokka.sh.", "The logo is purple."):
+        sandbox.hook(prompt("chat", "Go on."))
+        assert sandbox.hook(answer("chat", text)) == {}
+    withdrawn = [message.text for message in read_messages(sandbox)["chat"] if message.withdrawn]
+    assert withdrawn == ["I have erased quokka.sh."]
+
+
 def test_an_undone_memory_stays_out_although_a_running_agent_still_knows_it(sandbox):
     with open_memory(sandbox) as memory:
         memory.add("Deploy the shop with ship.sh.", user="local", key="deploy")

@@ -68,36 +68,39 @@ class Conversation:
         try:
             turn = self._caller.call("turns.begin", request | self._describe_context(), key)
         except Refused:  # The search may have failed, and storing needs none.
-            self._notes.question = self._append({"role": "user", "text": prompt}, key)
+            question = self._append({"role": "user", "text": prompt}, key)
+            self._notes.question = question["id"] if question else None
             raise
         self._notes.question = turn["question"]["id"]
         return self._give(turn["context"])
 
     def _finish_turn(self) -> str:
         answer = prepare_text(self._event.get("last_assistant_message") or "")
-        if not answer:
-            return ""
+        stored = self._store_answer(answer) if answer else None
+        if stored and stored.get("withdrawn") and self._notes.given:
+            items = self._caller.call_patiently("answers.given", {"id": stored["id"]})["items"]
+            self._notes.erased = [item["id"] for item in items if item["status"] == "erased"]
+        return ""
+
+    def _store_answer(self, answer: str) -> dict[str, Any] | None:
         key = self._make_key(answer)
         given = self._notes.given[-_GIVEN_LIMIT:]
-        # The notes have no texts, so the answer is withdrawn if anything that was given for it has been erased.
-        texts = dict.fromkeys(source["id"] for source in given[::-1][: self._notes.given_in_turn])
-        self._notes.given_in_turn = 0
+        # The notes have no texts, so the first answer after an erasure of what was given is withdrawn in any case.
+        texts = dict.fromkeys(source["id"] for source in given if source["id"] not in self._notes.erased)
         self._notes.add_message()
         if self._notes.question is None:
-            self._append({"role": "assistant", "text": answer, "given": given}, key, texts=texts)
-            return ""
+            return self._append({"role": "assistant", "text": answer, "given": given}, key, texts=texts)
         request = {"name": self._name, "id": self._notes.question, "answer": answer, "given": given, "texts": texts}
         try:
-            self._caller.call_patiently("turns.finish", request | self._owner, key)
+            return dict(self._caller.call_patiently("turns.finish", request | self._owner, key))
         except Refused as error:
             if error.reason != "not-found":  # The answer to an erased prompt may repeat it.
                 raise
-        return ""
+        return None
 
-    def _append(self, message: dict[str, Any], key: str, **options: Any) -> str | None:
+    def _append(self, message: dict[str, Any], key: str, **options: Any) -> dict[str, Any] | None:
         request = {"name": self._name, "messages": [message], **self._owner, **options}
-        added = self._caller.call_patiently("conversations.append", request, key)
-        return next((item["id"] for item in added["items"]), None)
+        return next(iter(self._caller.call_patiently("conversations.append", request, key)["items"]), None)
 
     def _describe_context(self) -> dict[str, Any]:
         return {

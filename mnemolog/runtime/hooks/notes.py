@@ -34,15 +34,14 @@ class Notes:
         """The id of the last prompt, if that is known to be stored."""
         self.given: list[dict[str, Any]] = saved.get("given", [])
         """What the agent has in its history of all that it was given, oldest first."""
-        self.given_in_turn: int = saved.get("given_in_turn", 0)
-        """How many of these have come since its last answer."""
+        self.erased: list[str] = saved.get("erased", [])
+        """The ids among these whose erasure has already withdrawn an answer."""
         self.in_view: int = saved.get("in_view", _MOST_IN_VIEW)
         """How many of the last messages it has there."""
 
     def add_given(self, items: list[dict[str, Any]]) -> None:
         """Note the items of a context."""
         self.given = [*self.given, *({"id": item["id"], "version": item["version"]} for item in items)][-_MOST_GIVEN:]
-        self.given_in_turn += len(items)
 
     def add_message(self) -> None:
         """Note that the conversation has grown."""
@@ -51,12 +50,12 @@ class Notes:
     def clear_history(self) -> None:
         """Note that the agent has dropped its history."""
         self.given = []
-        self.given_in_turn = 0
+        self.erased = []
         self.in_view = 0
 
     def save(self) -> None:
         """Write the notes, if the disk allows it."""
-        notes = {name: getattr(self, name) for name in ("agent", "question", "given", "given_in_turn", "in_view")}
+        notes = {name: getattr(self, name) for name in ("agent", "question", "given", "erased", "in_view")}
         draft = self._path.with_suffix(f".{os.getpid()}")
         with suppress(OSError):
             self._path.parent.mkdir(parents=True, exist_ok=True)
