@@ -10,6 +10,7 @@
 2. The items of one call are stored once, even if a response was lost. If some are refused, the others are taken back.
 3. A session is a normal conversation: `Memory.conversation` shows its texts, and `Memory.forget` erases it.
 4. What an undo has withdrawn is left out. So is an answer that repeats what was undone or erased during its run.
+   If the question itself is erased, the rest of a run with `recall` is not stored.
 5. `recall` adds the context to the instructions of each model call, so it never becomes an item.
 """
 
@@ -161,6 +162,11 @@ class MnemologSession:
     async def _add_batch(self, batch: list[Item]) -> list[Message]:
         if any(message["role"] == "user" for message in batch):
             self._question_id = None
+        if self._recalled and self._question_id:
+            try:
+                await self._memory.get_message(self._question_id)
+            except NotFound:  # The rest of the run may repeat the question, or bring back a person who was erased.
+                return []
         if self._recalled and any("given" in message for message in batch):
             # The question goes without its text, so that its erasure takes the answer in any case.
             texts = self._recalled.texts | ({self._question_id: None} if self._question_id else {})

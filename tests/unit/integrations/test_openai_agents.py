@@ -176,6 +176,20 @@ def test_recall_gives_a_run_the_earlier_chats_and_records_them(session, tmp_path
     assert "Oslo" not in repr(asyncio.run(session.get_items()))
 
 
+def test_a_run_does_not_bring_back_a_person_who_was_erased_meanwhile(session, tmp_path):
+    with Memory(tmp_path / "data") as memory:
+
+        def track() -> str:
+            memory.forget(user="ann")
+            return "in transit"
+
+        model = ScriptedModel([[function_call("track", {}, call_id="c")], [assistant_message("To Oslo.")]])
+        agent = Agent(name="Support", model=model, tools=[function_tool(track)])
+        config = session.recall(RunConfig(tracing_disabled=True))
+        result = asyncio.run(Runner.run(agent, "Send it to Oslo.", session=session, run_config=config))
+        assert (result.final_output, memory.people()) == ("To Oslo.", [])
+
+
 @pytest.mark.parametrize(
     ("source", "way", "reply", "is_withdrawn"),
     [
@@ -184,7 +198,6 @@ def test_recall_gives_a_run_the_earlier_chats_and_records_them(session, tmp_path
         ("earlier", "erasure", "I cannot tell.", False),
         ("earlier", "neither", "To Oslo.", False),
         ("ticket/4711", "undo", "I cannot tell.", True),
-        ("ticket/4711", "erasure", "I cannot tell.", True),
     ],
 )
 def test_an_answer_does_not_bring_back_what_was_taken_back_meanwhile(
