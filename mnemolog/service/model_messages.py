@@ -12,6 +12,7 @@ _API_FIELDS = (
     *("reasoning", "reasoning_content", "reasoning_details", "thinking", "images", "tool_name"),
 )
 """What OpenAI's protocol and its relatives put beside a message's content. It is kept as metadata."""
+_OWN_FIELDS = ("role", "text", "content", "metadata", "created", "name", "title", "given")
 _TEXT_PARTS = ("text", "input_text", "output_text")
 _MAY_BE_SILENT = ("assistant", "tool")
 
@@ -23,8 +24,11 @@ def convert_message(message: Any) -> Any:
     if "text" in message and "content" in message:
         detail = "give `text` or `content`, not both"
         raise ValueError(detail)
-    fields = {name: value for name, value in message.items() if name not in (*_API_FIELDS, "content")}
-    extras = {name: message[name] for name in _API_FIELDS if message.get(name)}
+    # Anthropic's API and OpenAI's Responses API mark their messages, and keep adding fields such as `id` and `usage`.
+    is_marked = message.get("type") == "message"
+    api_fields = [name for name in message if name not in _OWN_FIELDS] if is_marked else _API_FIELDS
+    fields = {name: value for name, value in message.items() if name not in (*api_fields, "content")}
+    extras = {name: message[name] for name in api_fields if message.get(name)}
     text = message.get("content", message.get("text"))
     if isinstance(text, list):
         text, other_parts = _join_parts(text)

@@ -5,8 +5,10 @@ import copy
 import dataclasses
 import pickle
 
+import anthropic
 import pytest
 from openai.types.chat import ChatCompletionMessage
+from openai.types.responses import ResponseOutputMessage
 
 from mnemolog import AsyncMemory, Memory
 from mnemolog.client import Invalid, NotFound
@@ -92,6 +94,20 @@ def test_a_turn_is_plain_data(memory):
     copy.deepcopy(turn).finish("Hi!")
     talk.finish_turn(pickle.loads(pickle.dumps(turn)), "Hello!")  # noqa: S301 -- our own
     assert list_texts(talk) == ["Hello", "Hi!", "Hello!"]
+
+
+def test_a_turn_takes_the_whole_message_of_anthropic_and_of_the_responses_api(memory):
+    usage = {"input_tokens": 1, "output_tokens": 2}
+    said = {"id": "m-1", "type": "message", "role": "assistant"}
+    answers = [
+        anthropic.types.Message(**said, model="small", usage=usage, content=[{"type": "text", "text": "Hi."}]),
+        ResponseOutputMessage(
+            **said, status="completed", content=[{"type": "output_text", "text": "Hi.", "annotations": []}]
+        ),
+    ]
+    for answer in answers:
+        stored = memory.conversation("chat", user="ann").begin_turn("Hello").finish(answer)
+        assert (stored.text, stored.metadata["id"]) == ("Hi.", "m-1")
 
 
 def test_messages_may_have_the_form_of_model_apis(memory):
