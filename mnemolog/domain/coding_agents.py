@@ -11,7 +11,8 @@ PROJECT_PREFIX = "project:"
 _LONGEST_CHARACTERS = 100_000
 _TAGS = r"system-reminder|(?:local-)?command-[a-z]+|ide_[a-z_]+|bash-std[a-z]+|task-notification"
 _INJECTED = re.compile(
-    rf"^\s{{0,40}}<({_TAGS})>.*?(?:</\1>|\Z)|^\[Request interrupted by user[^\]\n]*\]", re.DOTALL | re.MULTILINE
+    rf"(?:^|(?<=</bash-stdout>))\s{{0,40}}<({_TAGS})>.*?(?:</\1>|\Z)|^\[Request interrupted by user[^\]\n]*\]",
+    re.DOTALL | re.MULTILINE,
 )
 
 

@@ -80,6 +80,12 @@ def find_name(fields: Fields, *names: str) -> str:
     return next((repair_text(str(one)) for one in values if type(one) in {str, int} and str(one).strip()), "")
 
 
+def guess_user(fields: Fields, *more_names: str) -> str:
+    """Return the person of a record without any of `USER_FIELDS`, from rarer fields or from its metadata."""
+    names = ("user_email", "userEmail", "user_name", "userName", "owner_id", "owner_email", *more_names)
+    return find_name(fields, *names) or find_name(as_dict(fields.get("metadata")), "user_id", "userId")
+
+
 def extract_text(content: object) -> str:
     """Return the visible text of a message's content."""
     match content:

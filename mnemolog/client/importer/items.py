@@ -93,12 +93,14 @@ class Skipped:
 class Problem:
     """Something that cannot be imported: where it is, and why. A `summary` is about things that were `Skipped`.
 
-    `origin` is that of a notes file that could not be read to its end.
+    `origin` is that of a notes file that could not be read to its end. `empty_notes` is about a notes file without
+    notes, which is no problem if it was emptied to retire them.
     """
 
     detail: str
     summary: bool = False
     origin: str = ""
+    empty_notes: bool = False
 
 
 class Record(NamedTuple):

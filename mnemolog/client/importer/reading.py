@@ -98,7 +98,8 @@ def read_exports(
                 else:
                     yield Skipped(0, file.label)
             if not understood:
-                yield Problem(f"{path}: no message or memory was found in it. These formats are read: {FORMATS}")
+                detail = f"{path}: no message or memory was found in it. These formats are read: {FORMATS}"
+                yield Problem(detail, empty_notes=path.suffix.lower() in NOTES)
 
 
 class _Tally:

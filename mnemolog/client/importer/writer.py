@@ -1,7 +1,7 @@
 """Store what is new in an export. An import can be repeated, also after it was killed.
 
 1. A conversation grows by the messages that it lacks. If the stored one has gone another way, it is left alone, and the
-   export's is stored beside it as `name/2`.
+   export's is stored beside it as `name/2`, without what an undo has withdrawn from the other.
 2. A memory is known by its key. It follows the export until somebody corrects or retires it here.
 3. A note that its file no longer has is retired, and so is a memory that has expired in the export.
 4. A transcript that hooks have stored is completed where they have put it, under its project.
@@ -111,8 +111,11 @@ def import_items(
     report = writer.report
     owners = Owners(user, from_user)
     unreadable = set()
+    emptied = []
     for item in owners.assign(items):
-        if isinstance(item, Problem):
+        if isinstance(item, Problem) and item.empty_notes:
+            emptied.append(item.detail)
+        elif isinstance(item, Problem):
             report.add_problem(item.detail)
             unreadable.add(item.origin)
         elif isinstance(item, Skipped):
@@ -128,7 +131,7 @@ def import_items(
     writer.flush_memories()
     writer.flush_listed(agent)
     writer.retire_stale_notes(unreadable)
-    for problem in owners.list_problems():
+    for problem in (*([] if report.retired else emptied), *owners.list_problems()):
         report.add_problem(problem)
     report.notices += owners.list_notices()[:MAX_LISTED]
     return report
@@ -246,11 +249,13 @@ class _Writer:
         names = _Names(chat.name)
         if chat.kind == "guess":  # two of these in one import are two conversations, however alike
             names = self._names.setdefault((chat.user, chat.name), names)
+        withdrawn: set[tuple[str, str]] = set()
         for name in names:
-            new = _find_new(self._memory.conversation(name, user=chat.user, agent=agent).messages(), chat)
-            if new is not None:
+            stored = self._memory.conversation(name, user=chat.user, agent=agent).messages()
+            if (new := _find_new(stored, chat)) is not None:
                 names.free.remove(name)
-                return name, new
+                return name, [n for n in new if (chat.messages[n].role, chat.messages[n].text) not in withdrawn]
+            withdrawn |= {(message.role, message.text) for message in stored if message.withdrawn}
         raise AssertionError
 
     def add_origin(self, user: str, agent: str, origin: str) -> None:

@@ -448,6 +448,46 @@ def test_an_export_of_one_person_is_imported_under_any_name_with_a_notice(memory
     assert "only 'u-17'" in report.notices[0]
 
 
+@pytest.mark.parametrize(
+    ("name", "export"),
+    [
+        ("chats.csv", b"conversation_id,user_email,role,content\n1,ann,user,I run\n2,zed,user,I have gout\n"),
+        ("chats.csv", b"chat,email,role,content\n1,ann,user,I run\n2,zed,user,I have gout\n2,ann,assistant,Oh\n"),
+        ("notes.csv", b"User Email,memory\nann,I run\nzed,I have gout\n"),
+        (
+            "chats.json",
+            [chat(text, metadata={"user_id": who}) for who, text in (("ann", "I run"), ("zed", "I have gout"))],
+        ),
+    ],
+)
+def test_a_team_is_known_by_rarer_fields_too(memory, user, read, name, export):
+    report = import_items(memory, read(export, name), user=user, from_user="ann")
+    assert sum(list_chats(memory, user), list_memories(memory, user)) == ["I run"]
+    assert "'zed'" in report.problems[0]
+
+
+def test_another_version_of_a_chat_does_not_bring_back_what_was_undone(memory, user, read):
+    def import_chat(reply):
+        return import_items(memory, read([chatgpt(("user", "Pay to 6666."), ("assistant", reply))]), user=user)
+
+    import_chat("Noted.")
+    memory.undo(conversation="c", user=user).apply()
+    assert [import_chat("Got it.").new_messages for _ in range(2)] == [1, 0]
+    assert list_chats(memory, user) == [["Got it."], ["Pay to 6666.", "Noted."]]
+
+
+def test_the_output_of_a_shell_command_is_not_the_persons(read):
+    output = "<bash-stdout>a.txt</bash-stdout><bash-stderr>no such file</bash-stderr>"
+    steps = [step("1", None, "user", output), step("2", "1", "user", "Why?")]
+    assert list_texts(read(steps, "s.jsonl")) == ["Why?"]
+
+
+def test_an_empty_notes_file_is_a_problem_only_if_it_retires_nothing(memory, user, read):
+    import_items(memory, read("- Tea\n", "notes.md"), user=user)
+    reports = [import_items(memory, read(b"", "notes.md"), user=user) for _ in range(2)]
+    assert [(report.retired, report.failed) for report in reports] == [(1, 0), (0, 1)]
+
+
 def test_names_that_differ_only_in_case_get_a_warning(read):
     report = import_items(None, read([{"memory": "Tea", "user": name} for name in ("Ann", "ann", "bob")]))
     assert report.notices == ["'Ann' and 'ann' differ only in case, and count as different people"]
@@ -486,6 +526,10 @@ def test_an_administrators_export_of_open_webui_needs_the_account(read):
             ["Ann / Likes: Figs", "Ann / Allergic to: Nuts", "Bob: Runs."],
         ),
         ("Never do this:\n\n1. Push\n\n2. Drop\n\nThanks.", ["Never do this: Push", "Never do this: Drop", "Thanks."]),
+        (
+            "She is unwell. Never give her these!\n\n- Rum\n- Gin",
+            ["She is unwell. Never give her these!", "Never give her these: Rum", "Never give her these: Gin"],
+        ),
         ("Avoid\n- Milk\n\n  Even in tea.", ["Avoid: Milk\n\n  Even in tea."]),
         ("Allergies\n---\nNuts.\n\n- Has a pen", ["Allergies: Nuts.", "Allergies: Has a pen"]),
         ("Never run:\n\n```\n# all\n\n- rm\n```", ["Never run: ```\n# all\n\n- rm\n```"]),

@@ -25,6 +25,7 @@ _BOLD_LEVEL = 7
 _STATEMENT_WORDS = 3
 _COLONS = (":", "\uff1a")
 _SENTENCE_ENDS = (".", "!", "?", "\u3002", "\uff01", "\uff1f")
+_SENTENCE_GAP = re.compile(r"(?<=\w{4}[.!?])\s+(?=[A-Z])")
 _LONGEST_LEAD_CHARACTERS = 300
 
 
@@ -69,8 +70,16 @@ class _Block:
             return ""
         lead = self.text if len(self.text) <= _LONGEST_LEAD_CHARACTERS else self.lines[-1]
         announces = lead.rstrip("*_").endswith(_COLONS)
-        labels = following.is_item and (following.attached or not lead.endswith((*_SENTENCE_ENDS, "```", "|")))
-        return lead[-_LONGEST_LEAD_CHARACTERS:] if announces or labels else ""
+        if announces or (following.is_item and following.attached):
+            return lead[-_LONGEST_LEAD_CHARACTERS:]
+        if not following.is_item or lead.endswith(("```", "|")):
+            return ""
+        if not lead.endswith(_SENTENCE_ENDS):
+            return lead[-_LONGEST_LEAD_CHARACTERS:]
+        # A sentence such as "Never give her these." decides what its list means. Without its full stop, the lead
+        # differs from the paragraph, which so stays a note of its own.
+        sentence = _SENTENCE_GAP.split(lead)[-1][-_LONGEST_LEAD_CHARACTERS:-1]
+        return sentence if len(sentence.split()) >= _STATEMENT_WORDS or not sentence.isascii() else ""
 
 
 def read_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:

@@ -15,6 +15,7 @@ from mnemolog.client.importer.fields import (
     as_list,
     find_name,
     find_role,
+    guess_user,
     hash_text,
 )
 from mnemolog.client.importer.items import ExportedMemory, Item, Skipped
@@ -67,7 +68,7 @@ def _parse_memory(row: Fields, source: Source) -> Item:
     return ExportedMemory(
         f"mem0/{identifier}" if identifier else f"import/{hash_text(text)}",
         text,
-        find_name(row, *USER_FIELDS),
+        find_name(row, *USER_FIELDS) or guess_user(row),
         find_name(row, "agent_id", "agent"),
         metadata,
         source.find_time(row, (*TIME_FIELDS, "updated_at")),

@@ -16,6 +16,7 @@ from mnemolog.client.importer.fields import (
     build_chat,
     find_name,
     find_role,
+    guess_user,
     parse_message,
 )
 from mnemolog.client.importer.items import Chat, ExportedMessage, Item, Skipped
@@ -30,11 +31,10 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     """Yield the conversation. If its messages name several people, each gets their own part."""
     parts: dict[str, list[ExportedMessage | Skipped]] = {}
     turns = [as_dict(one) for one in _find_turns(record) or as_list(record.get("messages"))]
-    speakers = [find_name(one, *USER_FIELDS) if find_role(one) == "user" else "" for one in turns]
-    named = (find_name(one, *USER_FIELDS) for one in turns)
-    user = find_name(record, *USER_FIELDS) or next(filter(None, (*speakers, *named)), "")
-    for turn, speaker in zip(turns, speakers, strict=True):
-        owner = find_name(turn, *USER_FIELDS)
+    user, *owners = _find_owners([record, *turns])
+    speakers = [owner if find_role(turn) == "user" else "" for turn, owner in zip(turns, owners, strict=True)]
+    user = user or next(filter(None, (*speakers, *owners)), "")
+    for turn, speaker, owner in zip(turns, speakers, owners, strict=True):
         user = speaker or user  # an answer that names nobody belongs to who has asked
         parts.setdefault(owner or user, []).append(parse_message(turn, source))
     for user, messages in parts.items():
@@ -51,6 +51,14 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
     name = find_chat(rows[0])
     for item in read({"id": name or source.stem, "title": rows[0].get("title"), "messages": list(rows)}, source):
         yield replace(item, kind="excerpt" if name else "guess") if isinstance(item, Chat) else item
+
+
+def _find_owners(records: Sequence[Fields]) -> list[str]:
+    """Return the person that each record names, all in one way. An `email` beside an answer may be a colleague's."""
+    owners = [find_name(record, *USER_FIELDS) for record in records]
+    if any(owners):
+        return owners
+    return [guess_user(one, "email") if find_role(one) in {None, "user"} else guess_user(one) for one in records]
 
 
 def _find_turns(record: Fields) -> list[object]:
