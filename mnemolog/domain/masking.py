@@ -18,7 +18,7 @@ _TOKENS = (
     r"xox[abeprs]-[\w-]{10,}|xapp-\d-[\w-]{10,}",  # Slack
     r"(?:npm|hf|gsk)_[A-Za-z0-9]{30,}|xai-[A-Za-z0-9]{40,}|pypi-AgE[\w-]{20,}|dckr_pat_[\w-]{20,}",
     r"do[opr]_v1_[0-9a-f]{64}|dapi[0-9a-f]{32}|hv[sb]\.[\w-]{24,}|SG\.[\w-]{22}\.[\w-]{43}",
-    r"[\w~.-]{3}\dQ~[\w~.-]{30,33}[\w~-]",  # a client secret of Microsoft Entra
+    r"[\w~.-]{2,3}\dQ~[\w~.-]{20,}[\w~-]",  # a client secret of Microsoft Entra
     r"AGE-SECRET-KEY-1[A-Z0-9]{58}",
     r"eyJ[\w-]{8,}+\.eyJ[\w-]{8,}+\.[\w-]*",  # a JSON Web Token
 )
