@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 import os
+import random
 import shutil
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 
 from mnemolog import Memory
+from mnemolog.client import Conflict, NotFound
 from mnemolog.domain.erasure.ranges import Erase, ThingTarget
 from tests.support import models, wishes
 from tests.support.files import find_files
@@ -125,6 +127,42 @@ def test_an_undo_is_repeated_whenever_the_memory_was_pinned(run: Run, data: Path
     restore(run)
     with Memory("restored") as memory:
         assert [(entry.text, entry.pinned) for entry in memory.list(user="ann")] == [("The bank is Alpha.", True)]
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_random_decisions_about_pinned_memories_are_repeated(run: Run, data: Path, seed: int) -> None:
+    """No text is written after the backup, so the restored folder must have the same current texts."""
+    dice = random.Random(seed)
+    users = [f"user-{number}" for number in range(40)]
+    undos: dict[str, list[str]] = {user: [] for user in users}
+
+    def act(memory: Memory, user: str, action: str) -> None:
+        chat = dice.choice("ab")
+        entries = memory.list(user=user, retired=action == "restore")
+        if action == "write":
+            pinned = dice.choice([*[None] * 8, True, False])
+            memory.add(f"Text {dice.randrange(4)}", user=user, key="k", conversation=chat, pinned=pinned)
+        elif action in {"undo", "reverse"}:
+            is_reversal = action == "reverse" and undos[user]
+            plan = memory.undo(of=undos[user].pop()) if is_reversal else memory.undo(conversation=chat, user=user)
+            undos[user] += [plan.id] if plan.apply().changes else []
+        elif entries and action == "pin":
+            memory.update(entries[0].id, pinned=not entries[0].pinned)
+        elif entries:
+            getattr(memory, action)(entries[0].id)
+
+    decisions = [*["undo", "pin"] * 4, "reverse", "retire", "restore"]
+    with Memory(data) as memory:
+        for actions in ([*decisions, *["write"] * 20], decisions):
+            for user in users * 4:
+                with suppress(Conflict, NotFound):
+                    act(memory, user, dice.choice(actions))
+            if "write" in actions:
+                assert run("backup", "backup.tar").code == 0
+        live = sorted((entry.user, entry.text) for entry in memory.iterate())
+    assert "repeated" in restore(run).out
+    with Memory("restored") as memory:
+        assert sorted((entry.user, entry.text) for entry in memory.iterate()) == live
 
 
 @pytest.mark.parametrize("backed_up", [1, 2, 3])
