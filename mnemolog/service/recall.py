@@ -113,10 +113,9 @@ class Recall(UseCases):
         block = await asyncio.to_thread(pack_context, question.text, candidates, request.budget, now)
         items = _describe_lines(block, [*pinned, *(hit.memory for hit in memories)], messages, corrections)
         for scope in scopes:
+            found = sum(item.agent == scope.agent for item in items)
             # Search texts are erased with the data of the agent that asks, so no other agent's record gets a copy.
-            self._record(
-                ctx, scope, query if scope is scopes[0] else None, sum(item.agent == scope.agent for item in items)
-            )
+            self._record(ctx, scope, query if scope is scopes[0] else None, found)
         return TurnContext(
             text=block.text,
             items=items,
