@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import argparse
 import logging
+import shutil
 import sys
 import tempfile
 import time
 from pathlib import Path
 
 from deploy.stack.kafka import Broker
-from tests.killing.matrix import ACTS, NEEDS_QDRANT, strike
+from tests.killing.matrix import ACTS, NEEDS_NEW_LOG, NEEDS_QDRANT, strike
 from tests.killing.processes import Deployment
 from tests.support import qdrants
 from tests.support.brokers import Kafka
@@ -51,22 +52,40 @@ def _matrix(
     if qdrant is None:
         _say(f"without Qdrant, whose workers are not killed: {qdrants.BINARY} names no program to start")
     for name in options.only or [name for name in ACTS if qdrant or name not in NEEDS_QDRANT]:
-        (folder / name).mkdir()
-        with Deployment(kafka, redis, folder / name, _ROLES, qdrant) as deployment:
-            for run in range(1, options.runs + 1):
-                began = time.monotonic()
-                try:
-                    still, rate, facts = strike(deployment, ACTS[name], options.rate)
-                except AssertionError as error:
-                    wrong += 1
-                    _say(f"{name} {run}/{options.runs}: WRONG: {error}")
-                    break
-                _say(
-                    f"{name} {run}/{options.runs}: all moves again after {still:.1f} s, {rate:.0f} commands/s,"
-                    f" {facts} facts right, {time.monotonic() - began:.0f} s in all"
-                )
+        runs = list(range(1, options.runs + 1))
+        for together in [[run] for run in runs] if name in NEEDS_NEW_LOG else [runs]:
+            place = folder / f"{name}-{together[0]}"
+            place.mkdir()
+            with Deployment(kafka, redis, place, _ROLES, qdrant) as deployment:
+                is_right = all(_strike_once(deployment, name, run, options) for run in together)
+            if not is_right:
+                wrong += 1
+                _say(f"the processes' logs are in {_keep_logs(place)}")
     _say("something is wrong" if wrong else "nothing lost, nothing doubled, no gap, views equal to the log")
     return 1 if wrong else 0
+
+
+def _strike_once(deployment: Deployment, name: str, run: int, options: argparse.Namespace) -> bool:
+    """Do one run and print its result; return whether all was right."""
+    began = time.monotonic()
+    try:
+        still, rate, facts = strike(deployment, ACTS[name], options.rate)
+    except AssertionError as error:
+        _say(f"{name} {run}/{options.runs}: WRONG: {error}")
+        return False
+    _say(
+        f"{name} {run}/{options.runs}: all moves again after {still:.1f} s, {rate:.0f} commands/s,"
+        f" {facts} facts right, {time.monotonic() - began:.0f} s in all"
+    )
+    return True
+
+
+def _keep_logs(place: Path) -> Path:
+    """Copy a deployment's log files to a folder that outlives the command, and return it."""
+    kept = Path(tempfile.mkdtemp(prefix="mnemolog-kill-logs-"))
+    for log in place.rglob("*.log"):
+        shutil.copy(log, kept / "-".join(log.relative_to(place).parts))
+    return kept
 
 
 def _say(line: str) -> None:

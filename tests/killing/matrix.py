@@ -13,6 +13,8 @@ from tests.killing.verdict import verdict
 
 _BEFORE, _AFTER = 1.5, 2.0
 _LOOK = 0.05
+_AUDITED_PER_SECOND = 300
+"""Facts that an auditor checks at the least. It manages 2,000 on two cores, beside the load and all other processes."""
 
 Act = Callable[[Deployment, Load], float]
 """Does it, and returns the seconds until every partition moved again."""
@@ -42,7 +44,7 @@ def gateway(deployment: Deployment, load: Load) -> float:
     """Kill a gateway; its clients go to the other one."""
     before, began = len(load.memories), time.monotonic()
     deployment.replace_gateway(0)
-    _until(lambda: len(load.memories) > before, load)
+    _until(lambda: len(load.memories) > before, load, "no gateway takes a write")
     return time.monotonic() - began
 
 
@@ -74,7 +76,7 @@ def redis(deployment: Deployment, load: Load) -> float:
     before, began = len(load.memories), time.monotonic()
     deployment.redis.restart()
     deployment.redis.flush()
-    _until(lambda: len(load.memories) > before + 5, load)
+    _until(lambda: len(load.memories) > before + 5, load, "no gateway takes a write")
     return time.monotonic() - began
 
 
@@ -84,7 +86,7 @@ def qdrant(deployment: Deployment, load: Load) -> float:
     assert server is not None
     before, began = len(load.memories), time.monotonic()
     server.kill()
-    _until(lambda: len(load.memories) > before + 5, load)
+    _until(lambda: len(load.memories) > before + 5, load, "no gateway takes a write")
     server.start()
     deployment.settle()
     return time.monotonic() - began
@@ -105,7 +107,9 @@ def rolling(deployment: Deployment, load: Load) -> float:
         for _ in range(2):
             before = deployment.heads()
             node.start()
-            _until(partial(_works, deployment, node, before), load)
+            # An auditor checks the whole log at each start, and the load has been writing all the while.
+            seconds = PATIENCE + (len(load.said) + len(load.memories)) / _AUDITED_PER_SECOND
+            _until(partial(_works, deployment, node, before), load, f"the worker {role} does not work", seconds)
             longest = max(longest, _ended(node))
     for number in range(len(deployment.gateways)):
         code, seconds = deployment.renew_gateway(number)
@@ -134,6 +138,8 @@ ACTS: dict[str, Act] = {
     act.__name__: act for act in (sequencer, router, projector, vectors, gateway, freeze, kafka, redis, qdrant, rolling)
 }
 NEEDS_QDRANT = frozenset({"vectors", "qdrant"})
+NEEDS_NEW_LOG = frozenset({"rolling"})
+"""Each run writes some 70,000 facts, which the auditors and the verdict of every later run would read again."""
 
 
 def strike(deployment: Deployment, act: Act, rate: int) -> tuple[float, float, int]:
@@ -161,7 +167,11 @@ def _killed(deployment: Deployment, load: Load, victim: Node) -> float:
 def _moving(deployment: Deployment, load: Load, theirs: dict[int, str], victim: Node, began: float) -> float:
     """Wait until the other node of the role works on what the victim had, and, of a sequencer, decides again."""
     (other,) = [node for node in deployment.nodes if node.role == victim.role and node is not victim]
-    _until(lambda: theirs.keys() <= {n for n, how in (other.partitions() or {}).items() if how == "works"}, load)
+    _until(
+        lambda: theirs.keys() <= {n for n, how in (other.partitions() or {}).items() if how == "works"},
+        load,
+        f"the other {victim.role} does not take partitions {sorted(theirs)}",
+    )
     if victim.role == "sequencer":
         _decided(load, theirs)
     return time.monotonic() - began
@@ -170,18 +180,18 @@ def _moving(deployment: Deployment, load: Load, theirs: dict[int, str], victim: 
 def _decided(load: Load, partitions: Iterable[int]) -> None:
     """Wait until a command of each partition is decided from now on."""
     now = time.monotonic()
-    _until(lambda: all(load.lately[partition] > now for partition in partitions), load)
+    _until(lambda: all(load.lately[partition] > now for partition in partitions), load, "a partition decides nothing")
 
 
-def _until(there: Callable[[], bool], load: Load) -> None:
-    deadline = time.monotonic() + PATIENCE
+def _until(there: Callable[[], bool], load: Load, otherwise: str, seconds: float = PATIENCE) -> None:
+    deadline = time.monotonic() + seconds
     while not there():
         assert not load.failures, load.failures
-        assert time.monotonic() < deadline, "it does not go on"
+        assert time.monotonic() < deadline, f"{otherwise} after {seconds:.0f} s"
         time.sleep(_LOOK)
 
 
 def _wait(seconds: float, load: Load) -> None:
     """Let the load go on for so long."""
-    until = time.monotonic() + seconds
-    _until(lambda: time.monotonic() >= until, load)
+    time.sleep(seconds)
+    assert not load.failures, load.failures
