@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import subprocess
@@ -14,6 +15,7 @@ import pytest
 
 from mnemolog.audit import verifier
 from mnemolog.cli.main import main
+from tests.system.test_audit_kafka import lived
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 
@@ -21,16 +23,16 @@ PATIENCE = 120.0
 
 
 @pytest.fixture
-def start(tmp_path: Path) -> Iterator[Callable[[], subprocess.Popen[bytes]]]:
+def start(tmp_path: Path) -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
     """Return what starts an audit worker on a data folder; whatever still runs at the end is killed."""
     started: list[subprocess.Popen[bytes]] = []
     auditor = {"KEY": str(tmp_path / "audit.key"), "HEADS": str(tmp_path / "heads"), "EVERY": "0.2"}
     environment = os.environ | {f"MNEMOLOG_AUDIT_{name}": value for name, value in auditor.items()}
 
-    def run() -> subprocess.Popen[bytes]:
+    def run(**variables: str) -> subprocess.Popen[bytes]:
         command = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "audit", "--data", str(tmp_path / "data")]
         with (tmp_path / "worker.log").open("ab") as said:
-            started.append(subprocess.Popen(command, env=environment, stdout=said, stderr=said))
+            started.append(subprocess.Popen(command, env=environment | variables, stdout=said, stderr=said))
         return started[-1]
 
     yield run
@@ -75,3 +77,18 @@ def test_the_audit_worker_signs_what_is_written(
     trust = ["--heads", str(heads), "--trust", found[0]["key"]]
     assert main(["audit", "verify", "--data", str(data), *trust]) == 0
     capsys.readouterr()
+
+
+def test_on_kafka_it_closes_its_clients_before_it_ends(start, kafka, tmp_path):
+    cluster, said = kafka.topics(2), tmp_path / "worker.log"
+    asyncio.run(lived(cluster, tmp_path / "state", owners=6))
+    worker = start(
+        MNEMOLOG_KAFKA=cluster.servers,
+        MNEMOLOG_PARTITIONS="2",
+        MNEMOLOG_TOPIC_PREFIX=cluster.prefix,
+        MNEMOLOG_AUDIT_EVERY="600",
+    )
+    wait(worker, lambda: "head 1 signed" in said.read_text(), said)
+    worker.terminate()
+    assert worker.wait(PATIENCE) == 0
+    assert "ERROR" not in said.read_text()

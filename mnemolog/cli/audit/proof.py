@@ -36,6 +36,7 @@ from mnemolog.runtime.settings.tls import kafka_options
 
 _log = logging.getLogger(__name__)
 _TIMEOUT_SECONDS = 30
+_CLOSE_SECONDS = 3
 
 
 async def sign(settings: Settings, options: argparse.Namespace) -> int:
@@ -71,11 +72,13 @@ class Worker:
         self._settings = settings
         self._key = load_key(settings, make=True)
         self._stopping = asyncio.Event()
+        self._closed = asyncio.Event()
 
     async def run(self) -> None:
         """Sign on schedule. If something is unavailable, try again later; if the log is inconsistent, raise."""
         async with open_audit_log(self._settings) as here:
             signer = HeadSigner(self._settings, self._key, here.partitions)
+            _log.info("the whole log is checked before the first head is signed")
             while not self._stopping.is_set():
                 try:
                     head = await signer.sign(here.log)
@@ -86,10 +89,14 @@ class Worker:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(self._settings.audit_every):
                         await self._stopping.wait()
+        self._closed.set()
 
     async def stop(self) -> None:
-        """Make `run` return."""
+        """Make `run` return. A host cancels it next, so give it time to close the log."""
         self._stopping.set()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_CLOSE_SECONDS):
+                await self._closed.wait()
 
 
 class HeadSigner:
