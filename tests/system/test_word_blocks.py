@@ -133,3 +133,12 @@ def test_guarantee_7_the_projector_keeps_the_blocks_and_a_gateway_only_reads_the
         assert ["likes tea 123" in str(hits[0]), "tea number 123" in str(hits[1])] == [True, True]
         assert paged_rows >= MESSAGES + MEMORIES
         assert writes == []
+
+
+def test_an_empty_partition_causes_no_warning(kafka, redis, tmp_path):
+    with Stack(kafka.topics(2), redis.url, tmp_path, write_wait=60) as stack, Redis.from_url(redis.url) as client:
+        projector = stack.start("worker", "projector").wait_ready()
+        stack.start("worker", "sequencer")
+        store_history(stack.start("serve", "--no-auth").wait_ready().http)
+        assert wait_for_blocks(client, 1) == 2
+        assert "block_keeper" not in projector.log.read_text()

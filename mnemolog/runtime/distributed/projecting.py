@@ -62,7 +62,8 @@ async def project(
             current_views = await views.identify_views(partition)
             if projector.has_backlog:
                 keeper.suspend(partition)
-            elif records or current_views != known_views:  # Rebuilt or restored views have a queue of their own.
+            elif records or (condition.at and current_views != known_views):
+                # Rebuilt or restored views have a queue of their own. Those of an empty log have none to read.
                 keeper.request(partition)
             known_views = current_views
         except Unavailable as error:
