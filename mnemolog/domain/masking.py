@@ -44,6 +44,8 @@ _SHAPES = (
     ),
     rf"()(?:(?<![\w-])|(?<=\\n))(?:{'|'.join(_TOKENS)})",
     r"(://[^\s:/@]{0,100}:)[^\s/]{1,200}(?=@[\w\[])",
+    # A password in Base64 may have slashes. What begins with a number and a slash is a port and a path.
+    r"(://[^\s:/@]{0,100}:)(?!(?:\d{1,5}|(?i:port))/)[A-Za-z0-9+][A-Za-z0-9+/=]{7,200}(?=@[\w\[])",
     r"(hooks\.slack\.com/services/)[\w/]{20,}",
     r"((?i:\bbearer|authorization[\"']?: ?[\"']?(?:basic|token)) +)(?=[\w.+/=~-]{0,200}[\d=])[\w.+/=~-]{16,}",
     rf"((?i:passw(?:or)?d): +){_PASSWORD}",
