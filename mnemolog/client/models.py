@@ -6,7 +6,11 @@ import logging
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args
+
+if TYPE_CHECKING:
+    from pydantic import GetCoreSchemaHandler
+    from pydantic_core import CoreSchema
 
 Json = dict[str, Any]
 T = TypeVar("T")
@@ -169,7 +173,21 @@ class Forgotten:
     receipt: Json | None = field(default=None, hash=False, repr=False)
 
 
-class Page(list[T], Generic[T]):
+class ResultList(list[T], Generic[T]):
+    """A list with further attributes. To pydantic it is the list alone, so that a route of FastAPI can return it."""
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source: object, handler: GetCoreSchemaHandler) -> CoreSchema:
+        from pydantic_core import core_schema
+
+        (item,) = get_args(source) or get_args(cls.__orig_bases__[0])  # type: ignore[attr-defined] # set by Generic
+        items = core_schema.list_schema(handler.generate_schema(item))
+        return core_schema.no_info_wrap_validator_function(
+            lambda value, validate: value if isinstance(value, cls) else cls(validate(value)), items
+        )
+
+
+class Page(ResultList[T]):
     """One page of a list. To get the next page, pass `next` as `after`. On the last page, `next` is None."""
 
     def __init__(self, items: Iterable[T] = (), following: str | None = None) -> None:
@@ -182,7 +200,7 @@ class Page(list[T], Generic[T]):
         return items if self.next is None else f"{items[:-1]}{', ' if self else ''}... more with after={self.next!r}]"
 
 
-class Hits(list[Hit]):
+class Hits(ResultList[Hit]):
     """The results of a search, best first. `missing` is the number of new memories that are not in the index yet."""
 
     def __init__(self, items: Iterable[Hit] = (), missing: int = 0) -> None:

@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from mnemolog.client import models
 from mnemolog.client.errors import Invalid
-from mnemolog.client.models import Entry, Given, Json, Message, Page
+from mnemolog.client.models import Entry, Given, Json, Message, Page, ResultList
 from mnemolog.client.requests import PAGE, ClientRequest, Name, format_name, make_request
 from mnemolog.domain.speech import MEDIA_PLACEHOLDERS
 
@@ -34,7 +34,7 @@ class MessageHit(Message):
     score: float = 0.0
 
 
-class MessageHits(list[MessageHit]):
+class MessageHits(ResultList[MessageHit]):
     """A list of the messages that a search has found, best first.
 
     `missing` counts the messages that could be searched only by their words.
@@ -107,7 +107,7 @@ class GivenItem(Given):
     truncated: bool = False
 
 
-class GivenItems(list[GivenItem]):
+class GivenItems(ResultList[GivenItem]):
     """A list of the memories and messages that an answer was given.
 
     If `recorded` is false, the answer has no such record, and the items are a guess. They are the memories that the
