@@ -8,6 +8,7 @@ and because writes must not be repeated by automatic retries.
    another's.
 3. A command that writes a batch is sent only once. If it is unknown whether it arrived, the checkpoint tells.
 4. Each new connection asks which server it has reached, so a restart or a failover is noticed before the next answer.
+5. A master that is demoted keeps its connections, so those of a reader that must not go back ask again now and then.
 
 Redis Cluster:
 
@@ -23,9 +24,11 @@ import asyncio
 import hashlib
 import re
 import ssl
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
+from weakref import WeakKeyDictionary
 
 from hiredis import pack_command
 from redis.asyncio import BlockingConnectionPool, Connection, Redis, SSLConnection
@@ -83,7 +86,17 @@ class RedirectedConnection(SSLConnection):
             await super()._connect()  # type: ignore[no-untyped-call]
 
 
-_IDENTITY = re.compile(rb"^(?:run_id|master_replid):(\w+)", re.MULTILINE)
+_IDENTITY = re.compile(rb"^(?:run_id|role|master_replid):(\w+)", re.MULTILINE)
+_CONFIRMED_SECONDS = 0.05
+"""How long a server's role is trusted. A demoted master needs longer to fetch and load another's data."""
+
+
+async def _read_identity(connection: AbstractConnection, section: str) -> list[bytes]:
+    """Return what a section of INFO tells about a server and its data; nothing if INFO is refused."""
+    await connection.send_command("INFO", section)
+    with suppress(ResponseError):
+        return _IDENTITY.findall(await connection.read_response())
+    return []
 
 
 class Client(Redis):
@@ -96,6 +109,8 @@ class Client(Redis):
         self.servers_met = 0
         """Rises whenever an address leads to another server than before, which may have older data."""
         self._identities: dict[str, list[bytes]] = {}
+        self._confirmed: WeakKeyDictionary[AbstractConnection, tuple[float, list[bytes]]] = WeakKeyDictionary()
+        """When each connection last asked for its server's role and replication id, and the answer."""
         pool.connection_kwargs["redis_connect_func"] = self._greet
         self._nodes: dict[tuple[str, int], BlockingConnectionPool] = {}
         self._slots: dict[int, BlockingConnectionPool] = {}
@@ -115,14 +130,22 @@ class Client(Redis):
         elif not isinstance(error, ResponseError):
             self._slots = {slot: node for slot, node in self._slots.items() if node is not pool}
 
+    async def confirm_server(self, connection: AbstractConnection) -> None:
+        """Raise redis-py's ConnectionError if a connection's server has another role or other data than at first."""
+        confirmed_at, first = self._confirmed[connection]
+        if first and (now := time.monotonic()) - confirmed_at > _CONFIRMED_SECONDS:
+            if await _read_identity(connection, "replication") != first:
+                message = "its role or its master has changed"
+                raise LostConnection(message)
+            self._confirmed[connection] = now, first
+
     async def _greet(self, connection: AbstractConnection) -> None:
         """Log in, and note which server this is. One that does not tell counts as new."""
         await connection.on_connect()
-        identity: list[bytes] = []
-        for section in ("server", "replication"):
-            await connection.send_command("INFO", section)
-            with suppress(ResponseError):
-                identity += _IDENTITY.findall(await connection.read_response())
+        now = time.monotonic()
+        replication = await _read_identity(connection, "replication")
+        self._confirmed[connection] = now, replication
+        identity = replication + await _read_identity(connection, "server")
         address = repr(connection.repr_pieces())  # type: ignore[no-untyped-call]
         if not identity or identity != self._identities.get(address):
             self._identities[address] = identity
@@ -231,9 +254,13 @@ class Link:
 class RedisTransport:
     """Sends requests to Redis and translates its errors."""
 
-    def __init__(self, client: Client, timeout: float = TIMEOUT_SECONDS) -> None:
-        """`timeout` is how many seconds Redis may take for an answer."""
+    def __init__(self, client: Client, timeout: float = TIMEOUT_SECONDS, *, confirms_server: bool = False) -> None:
+        """`timeout` is how many seconds Redis may take for an answer.
+
+        With `confirms_server`, an exchange fails like a lost connection if the server was demoted or promoted since.
+        """
         self._client = client
+        self._confirms_server = confirms_server
         self._timeout = timeout
 
     @asynccontextmanager
@@ -244,6 +271,9 @@ class RedisTransport:
             connection = await pool.get_connection()  # type: ignore[no-untyped-call]
             try:
                 yield Link(connection, self._timeout)
+                if self._confirms_server:
+                    async with asyncio.timeout(self._timeout):
+                        await self._client.confirm_server(connection)
             except BaseException as error:
                 await connection.disconnect(nowait=True)
                 if isinstance(error, LostConnection | ReadOnlyError):

@@ -76,7 +76,7 @@ class RedisStore:
         `dropping` is called before and after rows are dropped (`files.py`). `find_end` asks the log for the end of a
         partition.
         """
-        self._wire = RedisTransport(client)
+        self._wire = RedisTransport(client, confirms_server=find_end is not None)
         self._versions = VersionTracker(self._wire, app, version)
         self._fitness = FitnessCheck(self._wire)
         self._seen: dict[int, int] = {}

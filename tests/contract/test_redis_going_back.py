@@ -37,7 +37,7 @@ def start_redis(request, monkeypatch):
     return start
 
 
-@pytest.mark.parametrize("loss", ["dump", "failover", "flush", "dump without INFO"])
+@pytest.mark.parametrize("loss", ["dump", "failover", "demotion", "flush", "dump without INFO"])
 def test_guarantee_5_views_that_went_back_are_refused(loss, start_redis, tmp_path):
     port = free_port()
     server = start_redis(
@@ -65,8 +65,9 @@ def test_guarantee_5_views_that_went_back_are_refused(loss, start_redis, tmp_pat
                 assert await reader.rows(0, ["ann"]) != [None]
             assert ends == [5], "the log is not asked for each read"
             assert server.ask("SAVE") == "+OK"
-            if loss == "failover":
-                replica = start_redis("--replicaof", "127.0.0.1", str(port))
+            if loss in {"failover", "demotion"}:
+                settings = "--repl-diskless-sync-delay", "0", "--replicaof", "127.0.0.1", str(port)
+                replica = start_redis(*settings, port=(replica_port := free_port()))
                 until(lambda: replica.ask("DBSIZE") == ":2")
                 assert replica.ask("REPLICAOF", "NO", "ONE") == "+OK"
             await writer.apply(0, 5, [Drop("ann")], at(end := 9))
@@ -74,6 +75,10 @@ def test_guarantee_5_views_that_went_back_are_refused(loss, start_redis, tmp_pat
                 address.unlink()
                 address.symlink_to(replica.url.removeprefix("unix://"))
                 server.kill()
+            elif loss == "demotion":  # The reader's connection stays open.
+                assert server.ask("REPLICAOF", "127.0.0.1", str(replica_port)) == "+OK"
+                until(lambda: server.ask("DBSIZE") == ":2")
+                assert server.ask("REPLICAOF", "NO", "ONE") == "+OK"
             elif loss == "flush":
                 server.flush()
                 await writer.apply(0, 0, SECRET, at(5))
