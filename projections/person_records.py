@@ -12,6 +12,7 @@ from mnemolog.domain.aggregates.access import belongs_to_user
 from mnemolog.domain.aggregates.person import Extent
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.values import fact_lists
 from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.projections.views import keys
@@ -50,10 +51,11 @@ class Records:
         return bool(self.owners or self.spaces or self.sessions or self.events or self.tokens)
 
     def merge(self, other: Records) -> None:
-        """Add the owners, spaces and sessions of another part of a tenant."""
+        """Add the owners, spaces, sessions and events of another part."""
         self.owners |= other.owners
         self.spaces |= other.spaces
         self.sessions |= other.sessions
+        self.events += other.events
 
     def count(self) -> dict[str, int]:
         """Count by kind. Sessions that go with their space are not counted."""
@@ -210,6 +212,14 @@ class RecordFinder:
                 if user != speaker:
                     speeches.append(Speech(user, agent, conversation, size))
         return sorted(speeches)[:limit]
+
+    async def list_facts(self, tenant: str, identifier: str) -> list[int]:
+        """Return the offsets of the facts in the stream with this id."""
+        partition = partition_of(slot_in(identifier), len(self._partitions))
+        name, offsets = fact_lists.of_stream(tenant, identifier), list[int]()
+        while page := await self._store.offsets(partition, name, start=max(offsets, default=-1) + 1, limit=_PAGE_ROWS):
+            offsets += page
+        return offsets
 
     async def _add_space(self, tenant: str, space: str, found: Records, wanted: Wanted) -> None:
         found.spaces.add(space)

@@ -4,7 +4,7 @@
 2. Once the views have passed the edge, all that lies before it is hidden; the eraser then removes the facts.
 3. Each command names ids, or the ordinal at which it stops. So a late or repeated one never takes newer data.
 4. Closing the note erases the person's name. While a legal hold keeps something, the note stays open.
-5. It also stays open until what waited in the inbox has arrived and is erased, too (see `backlog`).
+5. It also stays open until all that waited in the inbox has arrived; each part is erased as it does (see `backlog`).
 """
 
 from __future__ import annotations
@@ -53,11 +53,19 @@ NOBODY = "(the whole tenant)"
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How much of each kind an erasure has hidden, what legal holds keep, and whether the inbox may bring more."""
+    """How much of each kind an erasure has hidden, what legal holds keep, and whether the inbox may bring more.
+
+    `waiting` counts the offsets that the routers have not passed. It is None while the views lack what they have.
+    """
 
     counts: Mapping[Any, int]
     left: Records = field(default_factory=Records)
-    waits_for_inbox: bool = False
+    waiting: int | None = 0
+
+    @property
+    def waits_for_inbox(self) -> bool:
+        """Whether the inbox may bring more."""
+        return self.waiting != 0
 
 
 class ErasablePeople:
@@ -71,8 +79,8 @@ class ErasablePeople:
         self.backlogs = Backlogs(inbox, self.edges, self.finder, partitions)
         self._bus = bus
         self._inbox = inbox
-        self._blocked: dict[str, frozenset[str]] = {}
-        """The erasures that holds have stopped, with the holds of that time."""
+        self._blocked: dict[str, tuple[frozenset[str], int]] = {}
+        """The erasures that holds or the inbox have stopped, with the holds and the waiting offsets of that time."""
 
     async def begin(
         self, ctx: Context, user: str, extent: Extent, records: Records | None, backlog: Backlog | None = None
@@ -135,19 +143,17 @@ class ErasablePeople:
     async def resume(self, tenant: str | None = None, *, before: int | None = None, probe: bool = True) -> None:
         """Go on with open erasures. Those recorded since `before` (µs) are left to the calls that work on them.
 
-        No call waits for a backlog, so an erasure whose backlog has arrived is always resumed.
+        No call waits for a backlog, so an erasure is always resumed when more of its backlog has arrived.
 
         An idle partition passes an edge behind a transaction's marker only with `probe`, which waits if it is down.
         """
         notes = await self.views.notes(tenant)
         holds = frozenset(note.id for note in notes if note.what == "hold")
-        self._blocked = {note: then for note, then in self._blocked.items() if then == holds}
+        self._blocked = {note: then for note, then in self._blocked.items() if then[0] == holds}
         down = set[int]()
         for note in notes:
-            if note.what == "hold" or note.id in self._blocked:
-                continue
             is_recent = before is not None and note.created >= before
-            if is_recent and (note.backlog is None or await self.backlogs.is_waiting(note)):
+            if note.what == "hold" or (is_recent and note.backlog is None) or await self._is_still_blocked(note):
                 continue
             ctx = Context(Principal(note.tenant, note.actor or ACTOR))
             if note.extent and (lagging := await self.edges.find_lagging(note.extent["edge"])):
@@ -155,14 +161,15 @@ class ErasablePeople:
                     down.update(lagging := await self.edges.wait(ctx, note.extent["edge"]))
                 if lagging:
                     continue
-            if (await self._hide_remains(ctx, note)).left:
-                self._blocked[note.id] = holds
+            progress = await self._hide_remains(ctx, note)
+            if progress.waiting is not None and (progress.left or progress.waiting):
+                self._blocked[note.id] = holds, progress.waiting
 
     async def explain_delay(self, note: HoldOrErasure) -> Literal["lag", "hold"] | None:
         """Return what an open erasure waits for; None if it is at work, or about to be resumed."""
         if note.extent and await self.edges.find_lagging(note.extent["edge"]):
             return "lag"
-        if await self.backlogs.is_waiting(note):
+        if await self.backlogs.count_waiting(note):
             return "lag"
         held = await self.holds.find_records(note.tenant)
         return "hold" if held and name_holders(held, await self._find_records(note)) else None
@@ -185,6 +192,15 @@ class ErasablePeople:
             events = await self.finder.find_unfinished(ctx.tenant, events)
         await self._send(ctx, {one: RevokeToken(target=TokenTarget(token=one)) for one in records.tokens})
         return left
+
+    async def _is_still_blocked(self, note: HoldOrErasure) -> bool:
+        if note.id not in self._blocked:
+            return False
+        _, waiting = self._blocked[note.id]
+        if not waiting or waiting == await self.backlogs.count_waiting(note):
+            return True
+        self._blocked.pop(note.id, None)
+        return False
 
     async def _find_backlog(
         self, ctx: Context, command_ends: CommandEnds, **names: str
@@ -216,18 +232,18 @@ class ErasablePeople:
             await self.holds.extend(ctx.tenant)
         counts = Counter(records.count())
         counts |= Counter[Any](extent.counts if extent else {})
-        if left := await self.hide(ctx, records):
-            return Progress(counts - Counter(left.count()), left)
-        if not await self.backlogs.has_arrived(ctx, note):
-            return Progress(counts, waits_for_inbox=True)
+        left = await self.hide(ctx, records)
+        waiting = await self.backlogs.count_waiting(note)
+        if not await self.backlogs.wait_for_views(ctx, note):
+            return Progress(counts - Counter(left.count()), left, None)
         things = [*note.things, *records.list_things(ctx.tenant)]
         async for late in self.backlogs.find_records(note):
             left.merge(await self._hide_late(ctx, late))
             records.merge(late)
             counts |= Counter(records.count())
             things += late.list_things(ctx.tenant)
-        if left:
-            return Progress(counts, left)
+        if left or waiting:
+            return Progress(counts - Counter(left.count()), left, waiting)
         listed: dict[str, Any] = {"things": _shorten(dict.fromkeys(things))}
         if extent:
             listed["extent"] = extent.model_dump(exclude_defaults=True) | {"counts": dict(counts)}

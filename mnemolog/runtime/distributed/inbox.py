@@ -6,10 +6,13 @@ import asyncio
 import logging
 import math
 import time
+from bisect import bisect_right
 from collections.abc import Collection, Mapping, Sequence
 
+from mnemolog.audit.fact_index import read_at
 from mnemolog.domain.inbox import parse_origin
 from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.topics import COMMANDS
 from mnemolog.runtime.distributed.clients import cluster
 from mnemolog.runtime.settings.settings import Settings
@@ -44,14 +47,14 @@ class KafkaInbox:
         self.backlog_seen.set()
         return [waiting[number].stop if number in waiting else 0 for number in range(max(waiting) + 1)]
 
-    async def is_forwarded(self, ends: Sequence[int]) -> bool:
-        """Tell whether the routers have passed these ends."""
+    async def count_waiting(self, ends: Sequence[int]) -> int:
+        """Return how many offsets before these ends the routers have not passed."""
         # Many erasures may wait at once. An earlier answer can show that these ends wait, but not that they are passed.
-        if time.monotonic() - self._asked < _FRESH_SECONDS and self._holds_up(ends):
-            return False
+        if time.monotonic() - self._asked < _FRESH_SECONDS and (count := self._count_before(ends)):
+            return count
         self._waiting = await find_unforwarded(cluster(self._settings), 0)
         self._asked = time.monotonic()
-        return not self._holds_up(ends)
+        return self._count_before(ends)
 
     async def command_ends(self) -> Sequence[int]:
         """Return the high watermarks of the commands, because some may lie behind an open transaction."""
@@ -74,12 +77,24 @@ class KafkaInbox:
             await log.close()
         return selected
 
-    def _holds_up(self, ends: Sequence[int]) -> bool:
-        return any(number in self._waiting and self._waiting[number].start < end for number, end in enumerate(ends))
+    async def read_sources(self, partition: int, offsets: Sequence[int]) -> set[int]:
+        """Return the packed positions of the commands that have made the facts at these rising offsets."""
+        log = KafkaLog(cluster(self._settings))
+        sources = set[int]()
+        try:
+            while offsets and (facts := await read_at(log, partition, offsets)):
+                sources.update(Position.parse(one.headers["source"]).packed for one in facts if one.value is not None)
+                offsets = offsets[bisect_right(offsets, facts[-1].offset) :]
+        finally:
+            await log.close()
+        return sources
+
+    def _count_before(self, ends: Sequence[int]) -> int:
+        return sum(len(range(self._waiting[at].start, end)) for at, end in enumerate(ends) if at in self._waiting)
 
 
 async def follow_backlogs(inbox: KafkaInbox, people: ErasablePeople) -> None:
-    """Finish erasures as soon as their backlog arrives, until cancelled. The retention worker would do it later."""
+    """Go on with erasures as their backlog arrives, until cancelled. The retention worker would do it later."""
     while True:
         await inbox.backlog_seen.wait()
         inbox.backlog_seen.clear()
