@@ -15,6 +15,7 @@ from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, INBOX, OUTCOMES, USAGE
 from mnemolog.projections.views import VERSION
+from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_records import headers_of
 from mnemolog.workers.usage.kafka import KafkaUsage
 from tests.support import wishes
@@ -160,3 +161,22 @@ def test_a_damaged_fact_stops_its_partition_until_it_is_set_aside(kafka, redis, 
         stack.start("worker", "all", **skip).wait_ready()
         assert remember(gateway, USERS[0]) == 201
         assert f"partition 0, offset {damaged}" in stack.run("audit", "verify", "--jobs", "1", **skip)
+
+
+def test_a_steady_stream_of_strays_does_not_keep_a_reader_from_reporting_them(kafka):
+    cluster = kafka.topics(1)
+
+    async def run():
+        log = KafkaLog(cluster.for_followers())
+        async with cluster.producer() as producer:
+            reading = asyncio.create_task(log.facts(0, 0, 100))
+            for _ in range(300):
+                await producer.send_and_wait(cluster.topic(FACTS), b"{}", b"acme/users/ann@1")
+                if (await asyncio.wait([reading], timeout=0.1))[0]:
+                    break
+            assert reading.done()
+        await log.close()
+        return await reading, log.list_strays(0)
+
+    facts, strays = asyncio.run(run())
+    assert (facts, strays[0]) == ([], 0)

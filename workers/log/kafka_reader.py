@@ -84,6 +84,11 @@ class PartitionReader:
                 await asyncio.sleep(_BETWEEN_TURNS_SECONDS)
         return page
 
+    @property
+    def high_watermark(self) -> int:
+        """The partition's end in the broker's latest answer, with what lies behind an open transaction."""
+        return (self._consumer.highwater(self._at) or 0) if self._consumer else 0
+
     async def close(self) -> None:
         """Close the consumer."""
         if self._consumer is not None:
@@ -126,7 +131,7 @@ class PartitionReader:
             waited = time.monotonic() - begun
             position = await consumer.position(self._at)
             answered = waited >= self._cluster.poll and consumer.last_poll_timestamp(self._at) != before
-            if records or answered or (near and position > start):
+            if records or found or answered or (near and position > start):
                 end = max(known_end, consumer.last_stable_offset(self._at) or 0)
                 if position >= end:
                     consumer.pause(self._at)
