@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import argparse
 import os
 import secrets
 import signal
@@ -93,19 +94,20 @@ def _exit_on_signal(_: int, frame: FrameType | None) -> None:
 
 
 def main(arguments: list[str]) -> int:
-    """Run the stack in a folder and on a port (default `.stack/data`, 8080).
-
-    With `demo`, run the demo in a temporary folder. SIGTERM and SIGINT stop everything, even during the start.
-    """
+    """Run the stack, or the demo on it. SIGTERM and SIGINT stop everything, even during the start."""
+    parser = argparse.ArgumentParser(prog="python -m deploy.stack", description=__doc__)
+    parser.add_argument("folder", nargs="?", default=".stack/data", help="for data and logs; or `demo`")
+    parser.add_argument("port", nargs="?", type=int, default=8080, help="of the gateway")
+    options = parser.parse_args(arguments)
     for told in _SIGNALS:
         signal.signal(told, _exit_on_signal)
     try:
         if arguments == ["demo"]:
             with tempfile.TemporaryDirectory(prefix="mnemolog-stack-") as made, stack(Path(made), 0) as server:
                 return run_demo(server)
-        folder = Path(arguments[0] if arguments else ".stack/data").resolve()
+        folder = Path(options.folder).resolve()
         folder.mkdir(parents=True, exist_ok=True)
-        with stack(folder, int(arguments[1]) if len(arguments) > 1 else 8080) as server:
+        with stack(folder, options.port) as server:
             print_usage(server, folder)
             while True:
                 signal.pause()
