@@ -31,18 +31,19 @@ def stack(kafka, redis, tmp_path):
         yield stack
 
 
-def publish(stack, *values, producer=None):
+def publish(stack, *values, producer=None, partition=PARTITION):
     producer = producer or Producer({"bootstrap.servers": stack.cluster.servers, "log_level": 0})
     for value in values:
-        producer.produce(stack.cluster.topic(INBOX), value, partition=PARTITION)
+        producer.produce(stack.cluster.topic(INBOX), value, partition=partition)
     assert producer.flush(60) == 0
 
 
-def hold_up_inbox(stack):
-    job = Producer({"bootstrap.servers": stack.cluster.servers, "transactional.id": uuid.uuid4().hex, "log_level": 0})
+def hold_up_inbox(stack, partition=PARTITION):
+    transaction = {"transactional.id": uuid.uuid4().hex, "transaction.timeout.ms": 600_000}
+    job = Producer({"bootstrap.servers": stack.cluster.servers, "log_level": 0} | transaction)
     job.init_transactions(60)
     job.begin_transaction()
-    publish(stack, inbox_event("job", tenant="other"), producer=job)
+    publish(stack, inbox_event("job", tenant="other"), producer=job, partition=partition)
     return job
 
 
@@ -107,6 +108,46 @@ def test_guarantee_7_people_owners_and_conversations(stack):
     assert f"{INBOX}@{PARTITION}@" in stack.run("topics", "dead-letters")
     stack.run("topics", "check")
     stack.run("audit", "verify", "--jobs", "1")
+
+
+def test_guarantee_7_what_has_arrived_goes_while_another_partition_waits(stack):
+    http = stack.gateway.http
+    short_job, long_job = hold_up_inbox(stack), hold_up_inbox(stack, partition=0)
+    publish(stack, memory_event("ann", "gone"), message_event("bob", "trip", "gone"), memory_event("cem", "stays"))
+    publish(stack, memory_event("ann", "gone, too"), memory_event("cem", "stays, too"), partition=0)
+    erasure = http.delete("/people/ann").json()["id"]
+    assert http.delete("/conversations/trip?user=bob").status_code == 204
+
+    short_job.abort_transaction(60)
+    until(lambda: read_texts(http) == ["stays"], pause=0.5)
+    assert http.get(f"/audit/erasures/{erasure}").json()["reason"] == "lag"
+
+    def read_router_metric(name):
+        page = stack.worker.http.get("/metrics", headers={"authorization": "Bearer figures"}).text
+        return float(re.search(rf'mnemolog_{name}{{partition="0",role="router"}} (\S+)', page)[1])
+
+    until(lambda: read_router_metric("gap_records") == 3 and read_router_metric("lag_seconds") > 12, pause=0.5)
+    long_job.abort_transaction(60)
+    until(lambda: read_texts(http) == ["stays", "stays, too"], pause=0.5)
+    until(lambda: read_router_metric("gap_records") == 0 and read_router_metric("lag_seconds") < 10, pause=0.5)
+    until(lambda: http.get(f"/audit/erasures/{erasure}").json()["state"] != "hiding", pause=0.5)
+
+
+def test_guarantee_7_a_waiting_record_that_writes_into_a_newer_memory(stack):
+    def put_event(key, text):
+        data = {"target": {"agent": "assistant", "invoker": "ann", "key": key}, "parts": [{"content": text}]}
+        return inbox_event(uuid.uuid4().hex, type="memory.put-memory.v1", tenant="local", data=data)
+
+    http = stack.gateway.http
+    job = hold_up_inbox(stack)
+    publish(stack, put_event("diet", "gone"), put_event("home", "gone"))
+    erasure = http.delete("/people/ann").json()["id"]
+    for key in ("diet", "home", "work"):
+        http.post("/memories", json={"user": "ann", "key": key, "text": "later"}).raise_for_status()
+    publish(stack, put_event("home", "has the erased text in its history"), put_event("work", "later still"))
+    job.commit_transaction(60)
+    until(lambda: http.get(f"/audit/erasures/{erasure}").json()["state"] != "hiding", pause=0.5)
+    until(lambda: read_texts(http) == ["later still"], pause=0.5)
 
 
 def test_guarantee_7_a_tenant(stack):

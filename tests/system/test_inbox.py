@@ -6,7 +6,7 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
-from kafka import KafkaProducer
+from kafka import KafkaAdminClient, KafkaProducer
 
 from mnemolog.cli.main import main
 from mnemolog.domain.codec import encode_command
@@ -112,6 +112,39 @@ def test_the_markers_of_a_producers_transactions_are_passed(kafka):
         await wait_forwarded(cluster, 0)
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("old_offset", ["forgotten", "committed again"])
+def test_an_inbox_that_is_made_again_is_read_from_its_start(kafka, tmp_path, old_offset):
+    cluster = kafka.topics(1)
+    topic = cluster.topic(INBOX)
+
+    def make_again():
+        with closing(KafkaAdminClient(bootstrap_servers=cluster.servers)) as admin:
+            admin.delete_topics([topic])
+            admin.create_topics({topic: {"num_partitions": 1, "replication_factor": 1}}, wait_for_metadata=True)
+        publish(cluster, [("ann", inbox_event("new", text="new"))])
+
+    async def keep_forwarding(router):
+        async with asyncio.timeout(60):
+            while True:
+                await router.step()
+
+    async def run():
+        async with open_router(cluster, 0, RULES, encode_command) as router:
+            while router.position < 3:
+                await router.step()
+            await asyncio.to_thread(make_again)
+            if old_offset == "committed again":
+                await router._commit(3)
+            with pytest.raises(Unavailable, match="it was made again"):
+                await keep_forwarding(router)
+        await forward(cluster)
+        return await decide(cluster, tmp_path)
+
+    publish(cluster, [("ann", inbox_event(str(number), text="old")) for number in range(3)])
+    facts, _ = asyncio.run(run())
+    assert [fact["content"] for fact in facts] == ["old", "old", "old", "new"]
 
 
 def test_without_an_inbox_there_is_nothing_to_wait_for(kafka):

@@ -6,6 +6,7 @@
    a start looks there for what was forwarded after the last commit. What it misses, such as the late batch of a frozen
    router, the sequencer recognises by its id.
 3. A refused record becomes a dead letter, and delays no other.
+4. An inbox that was made again, or has lost its end, uses offsets again. The router then finds its place by the time.
 """
 
 from __future__ import annotations
@@ -92,12 +93,16 @@ class Router:
         self._offsets.pause(self._at)
         self.position = await self._offsets.committed(self._at) or 0
         self._end = (await self._offsets.end_offsets([self._at]))[self._at]
-        self.position = min(self.position, self._end)  # a topic that has lost its end uses those offsets again
+        if self.position > self._end:
+            await self._go_back()
         if self.position < self._end and (pending := await self._reader.read(self.position, 1, self._end)):
-            commit = (await fetch_commits(self._cluster)).get(self._at.partition)
-            committed_at = int(commit.metadata) if commit and commit.metadata.isdecimal() else 0
-            self._since = max(committed_at, pending[0].timestamp)
+            self._since = max(await self._fetch_commit_time(), pending[0].timestamp)
             await self._find_forwarded()
+
+    @property
+    def acknowledged_end(self) -> int:
+        """The offset after all records that Kafka is known to have, also those behind an open transaction."""
+        return self._reader.high_watermark
 
     async def close(self) -> None:
         """Close the reader."""
@@ -108,14 +113,36 @@ class Router:
         fetched = await self._reader.read(self.position, _BATCH_RECORDS, self._end)
         records = [command_of(record) for record in fetched]
         following = records[-1].offset + 1 if records else max(self.position, self._end)  # passes markers
+        if not records:
+            await self._update_end()
         if (records[0].offset if records else following) > self.position:
             await self._report_loss()
         await self._forward(records)
         if following > self.position or time.monotonic() - self._committed > _RECOMMIT_SECONDS:
             await self._commit(following)
-        if not records:
-            self._end = (await self._offsets.end_offsets([self._at]))[self._at]
         return records
+
+    async def _update_end(self) -> None:
+        """Ask where the partition ends. Raises Unavailable if that is before the position, which is then wrong."""
+        self._end = (await self._offsets.end_offsets([self._at]))[self._at]
+        if self._end < self.position:
+            message = (
+                f"{self._at.topic} partition {self._at.partition} ends at offset {self._end}, although {self.position}"
+                " were forwarded: it was made again, or has lost records"
+            )
+            raise Unavailable(message)
+
+    async def _go_back(self) -> None:
+        """Go to the first record that may have come after the last commit."""
+        since = max(await self._fetch_commit_time() - _CLOCK_SKEW, 0)
+        first = (await self._offsets.offsets_for_times({self._at: since}))[self._at]
+        self.position = min(first.offset, self._end) if first else self._end
+        await self._offsets.commit({self._at: (self.position, str(since))})
+
+    async def _fetch_commit_time(self) -> int:
+        """Return the time (ms) that stands in the last commit, or 0."""
+        commit = (await fetch_commits(self._cluster)).get(self._at.partition)
+        return int(commit.metadata) if commit and commit.metadata.isdecimal() else 0
 
     async def _forward(self, records: Sequence[CommandRecord]) -> None:
         outgoing: list[tuple[str, int, ProducedRecord]] = []

@@ -98,7 +98,7 @@ class WorkerRole:
             end = await self._log.end(condition.partition)
         else:
             _, end = await self._log.bounds(condition.partition, self._topic)
-        return max(end - condition.at, 0)
+        return max(end, condition.known_end, condition.at) - condition.at
 
     def _list_positions(self) -> dict[int, int]:
         """Return how far the work on each partition is, where that is known. The group's thread calls this."""

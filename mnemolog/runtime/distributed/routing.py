@@ -75,7 +75,10 @@ async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> 
                         condition.report_progress(router.position)
                         refused = router.refused
                         records = await router.step()
-                        condition.report_caught_up(records[-1].time if records else None)
+                        condition.known_end = router.acknowledged_end
+                        # Behind an open transaction no record comes, and the lag grows from the last report.
+                        if records or condition.known_end <= router.position or condition.behind is None:
+                            condition.report_caught_up(records[-1].time if records else None)
                         watch.metrics.dead_letters.inc(router.refused - refused)
             except Unavailable as error:
                 condition.report_blocked(str(error))

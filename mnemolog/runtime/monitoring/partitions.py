@@ -25,12 +25,14 @@ _SILENCE_SECONDS = 20.0
 class PartitionHealth:
     """The state of the work on a partition, written by its task. `at` is the first offset that is not handled yet.
 
-    `erasing` is the number of streams that are hidden and being erased.
+    `erasing` is the number of streams that are hidden and being erased. `known_end` is an offset that the topic has
+    reached, even if an open transaction hides it from readers.
     """
 
     partition: int
     at: int = 0
     erasing: int = 0
+    known_end: int = 0
     waiting: str = "it has only just been assigned"
     _told: float = field(default_factory=time.monotonic)
     _as_of: float | None = None
