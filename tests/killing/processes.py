@@ -156,6 +156,7 @@ class Deployment:
         roles = (*roles, "vectors") if qdrant else roles
         self.nodes = [Node(role, folder / f"{role}-{n}", self.environment) for role in roles for n in range(2)]
         self.gateways: list[ServerProcess] = []
+        self._others: list[Node] = []
 
     def __enter__(self) -> Self:
         """Start everything and wait until it works."""
@@ -173,7 +174,7 @@ class Deployment:
         """Stop everything."""
         for gateway in self.gateways:
             gateway.stop()
-        for node in self.nodes:
+        for node in self.nodes + [other for other in self._others if other.runs]:
             node.stop()
 
     def _gateway(self, number: int) -> ServerProcess:
@@ -200,7 +201,8 @@ class Deployment:
             "MNEMOLOG_AUDIT_KEY": str(self._folder / "audit.key"),
             "MNEMOLOG_AUDIT_HEADS": str(self._folder / "heads"),
         }
-        return Node(role, self._folder / role, self.environment | more)
+        self._others.append(Node(role, self._folder / role, self.environment | more))
+        return self._others[-1]
 
     def heads(self) -> int:
         """Return how many files of signed heads there are."""
