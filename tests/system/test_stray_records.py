@@ -171,7 +171,7 @@ def test_a_steady_stream_of_strays_does_not_keep_a_reader_from_reporting_them(ka
         async with cluster.producer() as producer:
             reading = asyncio.create_task(log.facts(0, 0, 100))
             for _ in range(300):
-                await producer.send_and_wait(cluster.topic(FACTS), b"{}", b"acme/users/ann@1")
+                await producer.send_and_wait(cluster.topic(FACTS), b"{}", b"ann")
                 if (await asyncio.wait([reading], timeout=0.1))[0]:
                     break
             assert reading.done()

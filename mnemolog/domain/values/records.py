@@ -9,8 +9,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, Self, TypeVar
 
-from mnemolog.domain.values.streams import KINDS, kind_of
-
 CONTROL_KEY = "position"
 UNREADABLE_HEADER = "\udcff"
 """Stands for the name of a header that is not UTF-8. No valid name decodes to it."""
@@ -111,7 +109,7 @@ def is_stray(key: bytes | None, headers: Iterable[tuple[str, object]]) -> bool:
     Whatever has the key or the headers of a fact is no stray, however damaged the rest of it is.
     """
     stream, _, version = (key or b"").rpartition(b"@")
-    if version.isdigit() and b"/" in stream and kind_of(stream.decode("utf-8", "replace")) in KINDS:
+    if version.isdigit() and b"/" in stream:
         return False
     names = {name for name, _ in headers}
     return not (names >= {"chain", "ordinal"} or (key == CONTROL_KEY.encode() and names >= {"position", "command"}))

@@ -12,7 +12,6 @@ StreamKind = Literal["space", "session", "memory", "group", "owner", "person"]
 Single = Literal["policy", "access", "budget"]
 SINGLETONS = frozenset(get_args(Single))
 """The kinds of which a tenant has one stream. They name no person, and are never erased."""
-KINDS = SINGLETONS | frozenset(get_args(StreamKind))
 
 
 def stream(tenant: str, kind: StreamKind, identifier: str) -> str:
