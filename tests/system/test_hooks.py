@@ -245,10 +245,18 @@ def test_beside_a_holder_a_hook_loads_nothing_large(sandbox):
 
 def test_without_a_model_the_person_is_told_once_and_nothing_is_lost(sandbox):
     del sandbox.environment["MNEMOLOG_MODEL"]  # The default model has not been downloaded into this home.
-    events = [start("chat"), prompt("chat", RULE), answer("chat", "Yes."), prompt("chat", QUESTION)]
-    (warning,) = [reply["systemMessage"] for reply in map(sandbox.hook, events) if "systemMessage" in reply]
-    assert "embedding model" in warning
-    assert list_texts(sandbox) == {"chat": [RULE, "Yes.", QUESTION]}
+    read_context(sandbox.hook(start("chat")))
+    prompts = []
+
+    def send_prompt():
+        prompts.append(f"Deploy version {len(prompts)} of the shop.")
+        return sandbox.hook(prompt("chat", prompts[-1])).get("systemMessage")
+
+    # A prompt with nothing to search does not wait while the holder looks for the model.
+    assert "embedding model" in until(send_prompt)
+    assert send_prompt() is None
+    assert sandbox.hook(answer("chat", "Yes.")) == {}
+    assert list_texts(sandbox) == {"chat": [*prompts, "Yes."]}
 
 
 @pytest.mark.parametrize("holder", ["running", "ended", "never started"])
