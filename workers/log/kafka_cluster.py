@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.admin import AIOKafkaAdminClient
@@ -18,6 +18,8 @@ from mnemolog.workers.log.kafka_patches import patch_aiokafka
 
 _PATIENCE_SECONDS = 5.0
 """Seconds that closing a client may take. Without a limit, it would wait for an unreachable broker."""
+_CUT_OFF_SECONDS = 0.25
+"""Seconds that a caller waits while its client is cut off. After them, that goes on in the background."""
 FETCH_BYTES = 1 << 20
 _POLL_MS = 200
 """Milliseconds after which a consumer looks by itself for what to fetch; it is also woken."""
@@ -28,6 +30,7 @@ Then the client closes the connection and looks for the new leader. All requests
 limit of 40 s, partitions of a broker that hangs or has lost its network could not be used for minutes.
 """
 
+_KafkaClient: TypeAlias = AIOKafkaConsumer | AIOKafkaProducer | AIOKafkaAdminClient
 _Client = TypeVar("_Client", AIOKafkaConsumer, AIOKafkaProducer)
 _AnyClient = TypeVar("_AnyClient", AIOKafkaConsumer, AIOKafkaProducer, AIOKafkaAdminClient)
 
@@ -143,7 +146,7 @@ def with_timeout(client: _AnyClient, answer: int | None = None) -> _AnyClient:
     return client
 
 
-def _get_inner_client(client: AIOKafkaConsumer | AIOKafkaProducer | AIOKafkaAdminClient) -> Any:
+def _get_inner_client(client: _KafkaClient) -> Any:
     return client.client if isinstance(client, AIOKafkaProducer) else client._client  # noqa: SLF001 -- no other way
 
 
@@ -157,33 +160,48 @@ async def let_go(act: Callable[[], Awaitable[object]]) -> None:
     It runs in a task of its own: the clients swallow a cancellation while they close, and one that is meant for the
     caller must reach the caller, or a worker told to stop would go on.
 
-    A producer that is still sending after that time is disconnected. Otherwise it would keep its connection and tasks,
-    and could still deliver records that the caller has given up.
+    A client whose closing is late, cancelled or broken off is cut off. Otherwise it would keep its connections and
+    tasks, and a producer could still deliver records that the caller has given up.
     """
-    closing = asyncio.create_task(_ignore_errors(act))
+    closing = asyncio.create_task(_attempt(act))
     try:
         await asyncio.wait([closing], timeout=_PATIENCE_SECONDS)
     finally:
-        if not closing.done():
+        if not closing.done() or closing.cancelled() or not closing.result():
             closing.cancel()
-            if isinstance(producer := getattr(act, "__self__", None), AIOKafkaProducer) and producer._closed:  # noqa: SLF001
-                cutting = asyncio.create_task(_cut_off(producer))
+            client = getattr(act, "__self__", None)
+            if isinstance(client, _KafkaClient) and act.__name__ in {"stop", "close"}:
+                cutting = asyncio.create_task(_cut_off(client))
                 _cutting.add(cutting)
                 cutting.add_done_callback(_cutting.discard)
+                await asyncio.wait([cutting], timeout=_CUT_OFF_SECONDS)
 
 
 _cutting: set[asyncio.Task[None]] = set()
 """Running tasks. The event loop holds only weak references to them."""
 
 
-async def _cut_off(producer: AIOKafkaProducer) -> None:
-    producer._message_accumulator.fail_all(KafkaError("given up"))  # noqa: SLF001 -- the client does the same on an error
-    for close in (producer._sender.close, producer.client.close):  # noqa: SLF001 -- stop() does this only after sending everything
+async def _cut_off(client: _KafkaClient) -> None:
+    """End a client's tasks and then its connections. Its own `stop` leaves out whatever follows a failed step."""
+    parts = []
+    if isinstance(client, AIOKafkaProducer):
+        client._message_accumulator.fail_all(KafkaError("given up"))  # noqa: SLF001 -- the client does the same on an error
+        parts.append(client._sender)  # noqa: SLF001 -- stop() closes it only after sending everything
+    elif isinstance(client, AIOKafkaConsumer) and (fetcher := client._fetcher):  # noqa: SLF001 -- no other way
+        coordinator = getattr(client._coordinator, "__dict__", {})  # noqa: SLF001 -- each kind has other tasks
+        for task in (*coordinator.values(), *fetcher._pending_tasks):  # noqa: SLF001 -- they would connect again
+            if isinstance(task, asyncio.Task):
+                task.cancel()
+        parts.append(fetcher)
+    for part in (*parts, _get_inner_client(client)):
         with contextlib.suppress(Exception, asyncio.CancelledError):
             async with asyncio.timeout(_PATIENCE_SECONDS):
-                await close()
+                await part.close()
 
 
-async def _ignore_errors(act: Callable[[], Awaitable[object]]) -> None:
+async def _attempt(act: Callable[[], Awaitable[object]]) -> bool:
+    """Return whether `act` ended without an error."""
     with contextlib.suppress(Exception):
         await act()
+        return True
+    return False
