@@ -6,6 +6,10 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
+from aiokafka.conn import AIOKafkaConnection
+from aiokafka.errors import GroupLoadInProgressError, NotCoordinatorForGroupError
+from aiokafka.protocol.commit import OffsetFetchRequest
+from aiokafka.protocol.metadata import MetadataRequest
 from kafka import KafkaAdminClient, KafkaProducer
 
 from mnemolog.cli.main import main
@@ -84,6 +88,42 @@ def test_guarantee_2_a_router_that_ended_before_its_commit_doubles_no_command(ka
     asyncio.run(wait_forwarded(cluster, 0))
     facts, commands = asyncio.run(decide(cluster, tmp_path))
     assert len(facts) == len(commands) == sum(asyncio.run(forwarded_offsets(cluster)).values()) == 600
+
+
+def change_responses(monkeypatch, request_type, times, **fields):
+    """Let the broker answer the next requests of a type as it does right after an outage."""
+    send, left = AIOKafkaConnection.send, [fields] * times
+
+    async def send_and_change(connection, request, **options):
+        response = await send(connection, request, **options)
+        if isinstance(request, request_type) and left:
+            vars(response).update(left.pop())
+        return response
+
+    monkeypatch.setattr(AIOKafkaConnection, "send", send_and_change)
+
+
+@pytest.mark.parametrize("error", [GroupLoadInProgressError, NotCoordinatorForGroupError])
+def test_guarantee_2_a_coordinator_that_is_not_ready_sends_no_router_back(kafka, monkeypatch, error):
+    cluster = kafka.topics(1)
+    publish(cluster, [("ann", inbox_event(str(n))) for n in range(3)])
+    asyncio.run(forward(cluster))
+
+    async def find_start():
+        async with open_router(cluster, 0, RULES, encode_command) as router:
+            return router.position
+
+    change_responses(monkeypatch, OffsetFetchRequest, 4, topics=[], error_code=error.errno)
+    assert asyncio.run(find_start()) == 3
+    change_responses(monkeypatch, OffsetFetchRequest, 2, topics=[], error_code=error.errno)
+    assert asyncio.run(forwarded_offsets(cluster)) == {0: 3}
+
+
+def test_a_cluster_without_a_ready_broker_is_only_unavailable(kafka, monkeypatch):
+    cluster = kafka.topics(1)
+    change_responses(monkeypatch, MetadataRequest, 1_000, brokers=[])
+    with pytest.raises(Unavailable, match="cannot be forwarded"):
+        asyncio.run(forward(cluster))
 
 
 def test_a_signed_event_becomes_a_fact_and_an_unsigned_one_none(kafka, tmp_path):

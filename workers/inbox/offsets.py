@@ -7,7 +7,12 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from aiokafka.admin import AIOKafkaAdminClient
-from aiokafka.errors import KafkaError
+from aiokafka.errors import (
+    GroupCoordinatorNotAvailableError,
+    GroupLoadInProgressError,
+    KafkaError,
+    NotCoordinatorForGroupError,
+)
 from aiokafka.structs import OffsetAndMetadata
 
 from mnemolog.domain.values.errors import Unavailable
@@ -18,6 +23,8 @@ from mnemolog.workers.log.kafka_expiry import fetch_ranges
 GROUP = "inbox"
 """It has no members, so that a commit never fails because the routers' own group is rebalancing."""
 _PAUSE_SECONDS = 0.05
+_COORDINATOR_SECONDS = 5.0
+"""How long a coordinator is waited for that has just moved, or is loading its groups."""
 
 
 async def has_inbox(cluster: Cluster) -> bool:
@@ -71,8 +78,16 @@ async def wait_forwarded(cluster: Cluster, seconds: float) -> None:
 
 
 async def _fetch_commits(cluster: Cluster, admin: AIOKafkaAdminClient) -> dict[int, OffsetAndMetadata]:
-    commits = await admin.list_consumer_group_offsets(cluster.group(GROUP))
-    return {at.partition: commit for at, commit in commits.items() if commit.offset >= 0}
+    deadline = asyncio.get_running_loop().time() + _COORDINATOR_SECONDS
+    while True:
+        try:
+            commits = await admin.list_consumer_group_offsets(cluster.group(GROUP))
+        except (GroupCoordinatorNotAvailableError, GroupLoadInProgressError, NotCoordinatorForGroupError):
+            if asyncio.get_running_loop().time() > deadline:
+                raise
+            await asyncio.sleep(_PAUSE_SECONDS)
+        else:
+            return {at.partition: commit for at, commit in commits.items() if commit.offset >= 0}
 
 
 @asynccontextmanager

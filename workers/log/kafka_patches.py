@@ -6,19 +6,16 @@
 3. A fetch that is not read to its end is freed at once. It and its generator refer to each other, so each seek would
    keep up to 1 MiB until the cycle collector runs, which is rare in our processes.
 4. A header's name that is not UTF-8 does not make its batch unreadable (`kafka_batches`).
-5. A start that is cancelled closes its first connection, which the client does not know of and so cannot close.
+5. A broker that is not ready yet is not taken at its word, and a cancelled start leaks nothing (`kafka_connections`).
 """
 
 from __future__ import annotations
 
-import asyncio
 import weakref
 from functools import cache, partial
-from typing import Any
 
 from aiokafka import client
 from aiokafka.admin import client as admin
-from aiokafka.conn import AIOKafkaConnection
 from aiokafka.consumer import fetcher
 from aiokafka.consumer.fetcher import PartitionRecords
 from aiokafka.producer import sender
@@ -26,6 +23,7 @@ from aiokafka.protocol.metadata import MetadataRequest
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.workers.log.kafka_batches import TolerantRecords
+from mnemolog.workers.log.kafka_connections import open_connection
 
 
 @cache
@@ -37,23 +35,7 @@ def patch_aiokafka() -> None:
     _replace(fetcher, "MemoryRecords", TolerantRecords)
     unpack = PartitionRecords._unpack_records  # noqa: SLF001 -- the generator of the cycle
     _replace(PartitionRecords, "_unpack_records", lambda fetch: unpack(weakref.proxy(fetch)))
-    _replace(client, "create_conn", _open_connection)
-
-
-class _BootstrapConnection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafka has no types
-    async def send(self, request: object, **options: Any) -> Any:
-        try:
-            return await super().send(request, **options)
-        except asyncio.CancelledError:
-            self.close()
-            raise
-
-
-async def _open_connection(host: str, port: int, **options: Any) -> AIOKafkaConnection:
-    # A client passes `on_close` for each connection that it keeps.
-    connection = (AIOKafkaConnection if "on_close" in options else _BootstrapConnection)(host, port, **options)
-    await connection.connect()
-    return connection
+    _replace(client, "create_conn", open_connection)
 
 
 def _replace(owner: object, name: str, value: object) -> None:
