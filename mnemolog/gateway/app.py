@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
@@ -47,7 +48,7 @@ from mnemolog.gateway.responses import answer, error_response, render_error, spe
 from mnemolog.gateway.sap.routes import SAP
 from mnemolog.gateway.writes import COMMAND, IDEMPOTENCY, honour_positions, write_headers
 from mnemolog.service.context import Context, Principal
-from mnemolog.service.errors import ServiceError
+from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.rpc import explain_error
 from mnemolog.version import read_version
 
@@ -102,6 +103,11 @@ class _App(Starlette):
                 await app(scope, receive, send)
             except HTTPException as error:
                 await _answer_framework_error(scope["path"], error)(scope, receive, send)
+            except asyncio.CancelledError:
+                if scope["type"] == "http" and _ANSWERED not in scope:  # Clients would not repeat the server's own 500.
+                    detail = "the server stops, and a write may be stored; repeat it with the same Idempotency-Key"
+                    await render_error(ServiceError(Failure.LATE, detail), scope["path"], {})(scope, receive, send)
+                raise
             except Exception as error:
                 if scope["type"] != "http" or _ANSWERED in scope:  # too late for another response: end the connection
                     raise

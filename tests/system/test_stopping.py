@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
+from mnemolog.runtime.process.server_process import ServerProcess
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -61,3 +63,21 @@ def test_a_second_interrupt_leaves_no_process(tmp_path: Path, endless: str, *, l
     interrupted(tmp_path, 2, endless if loading else "hashing")
     with SequencingLock(FolderFiles(tmp_path / "data")):
         pass
+
+
+def test_a_request_that_outlasts_the_stop_gets_an_answer_that_clients_repeat(tmp_path):
+    server = ServerProcess(tmp_path / "data", "--no-auth", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})
+    try:
+        address = ("127.0.0.1", int(server.wait_ready().url.rpartition(":")[2]))
+        with socket.create_connection(address, timeout=90) as connection, connection.makefile("rb") as replies:
+            connection.sendall(
+                b"POST /memories HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n"
+                b"Content-Length: 30\r\nExpect: 100-continue\r\n\r\n"
+            )
+            assert replies.readline().startswith(b"HTTP/1.1 100")
+            assert server.stop() == 0
+            reply = replies.read().lstrip()
+    finally:
+        server.kill()
+    assert reply.startswith(b"HTTP/1.1 504")
+    assert b"Idempotency-Key" in reply
