@@ -9,6 +9,8 @@ from mnemolog.domain.aggregates.person import ClosePerson, HoldOf, HoldPerson, P
 from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.ids import slot_of
+from mnemolog.domain.values.outcomes import Accepted
+from mnemolog.domain.values.streams import own_id
 from mnemolog.projections.people import HoldOrErasure, StorePeople
 from mnemolog.projections.person_records import RecordFinder, Records
 from mnemolog.service.bus import CommandBus
@@ -47,31 +49,52 @@ class Holds:
 
     async def place(self, ctx: Context, user: str, reason: str | None) -> None:
         """Hold all that is stored about a person now."""
+        await self._add_missing(ctx, user, reason, await self.find(ctx.tenant, user))
+
+    async def release(self, ctx: Context, user: str) -> bool:
+        """End a person's hold; return whether there was one."""
+        closed = set[str]()
+        # A worker may extend the hold while its notes are being closed.
+        while left := [note.id for note in await self.find(ctx.tenant, user) if note.id not in closed]:
+            await self._close_notes(ctx, left)
+            closed.update(left)
+        return bool(closed)
+
+    async def extend(self, tenant: str | None = None) -> None:
+        """Hold what has been stored about people since their holds were placed."""
+        by_person: dict[tuple[str, str], list[HoldOrErasure]] = defaultdict(list)
+        for note in await self.find(tenant):
+            by_person[note.tenant, note.user].append(note)
+        for (whose, user), notes in by_person.items():
+            ctx = Context(Principal(whose, ACTOR))
+            added = await self._add_missing(ctx, user, notes[-1].reason, notes)
+            # If only newer extensions are left, the hold was released meanwhile, and they must not bring it back.
+            left = await self.find(whose, user) if added else ()
+            if left and all(note.actor == ACTOR and note not in notes for note in left):
+                await self._close_notes(ctx, added)
+
+    async def _add_missing(
+        self, ctx: Context, user: str, reason: str | None, notes: Sequence[HoldOrErasure]
+    ) -> list[str]:
+        """Hold the data that a person's `notes` do not cover; return the ids of the new notes."""
         records = await self._finder.find_person(ctx.tenant, user)
         slots: dict[int, set[str]] = {slot: set() for slot in (slot_of(ctx.tenant), *records.find_slots(ctx.tenant))}
         for agent, _ in records.owners:
             slots[slot_of(ctx.tenant, agent, user)].add(agent)
         known: dict[int, set[str]] = defaultdict(set)
-        for note in await self.find(ctx.tenant, user):
+        for note in notes:
             known[note.slot].update(note.agents)
         missing = [
             HoldPerson(target=PersonIn(user=user, slot=slot), parts=(HoldOf(reason=reason, agents=sorted(agents)),))
             for slot, agents in slots.items()
             if slot not in known or not agents <= known[slot]
         ]
-        await self._bus.send_steps(ctx, missing)
+        results = await self._bus.send_steps(ctx, missing)
+        return [own_id(result.facts[0].stream) for result in results if isinstance(result, Accepted)]
 
-    async def release(self, ctx: Context, user: str) -> bool:
-        """End a person's hold; return whether there was one."""
-        notes = await self.find(ctx.tenant, user)
-        await self._bus.send_steps(ctx, [ClosePerson(target=PersonNote(id=n.id), parts=(Things(),)) for n in notes])
-        return bool(notes)
-
-    async def extend(self, tenant: str | None = None) -> None:
-        """Hold what has been stored about people since their holds were placed."""
-        reasons = {(note.tenant, note.user): note.reason for note in await self.find(tenant)}
-        for (whose, user), reason in reasons.items():
-            await self.place(Context(Principal(whose, ACTOR)), user, reason)
+    async def _close_notes(self, ctx: Context, identifiers: Sequence[str]) -> None:
+        commands = [ClosePerson(target=PersonNote(id=identifier), parts=(Things(),)) for identifier in identifiers]
+        await self._bus.send_steps(ctx, commands)
 
 
 def name_holders(under_hold: dict[str, Records], left: Records) -> list[str]:
