@@ -24,7 +24,7 @@ from mnemolog.runtime.retention.unpurged import NotPurged
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.retention import describe_unerased
-from mnemolog.service.retention_models import RetentionStatus, Sweep
+from mnemolog.service.retention_models import OPEN_ERASURE, RetentionStatus, Sweep
 
 _WORDS = {
     unpurged.VECTORS: "index whose own log may contain erased vectors; the server removes them when it is idle",
@@ -50,7 +50,9 @@ async def status(calls: TenantCalls, settings: Settings, *, scan: bool, as_json:
         sys.stdout.write("nothing is hidden and waits for erasure\n")
     for row in rows:
         since = f", the oldest since {row['since']}" if row["since"] else ""
-        if row["tenant"]:
+        if row["kind"] == OPEN_ERASURE:
+            sys.stdout.write(f"{row['tenant']}: {row['count']} erasure at work, or behind a hold or a lag{since}\n")
+        elif row["tenant"]:
             sys.stdout.write(f"{row['tenant']}: {row['count']} {row['kind']}, the oldest hidden since {row['since']}\n")
         else:
             sys.stdout.write(f"{row['kind']}: {row['count']} {_WORDS[row['kind']]}{since}\n")

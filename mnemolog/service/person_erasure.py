@@ -171,8 +171,12 @@ class ErasablePeople:
             return "lag"
         if await self.backlogs.count_waiting(note):
             return "lag"
-        held = await self.holds.find_records(note.tenant)
-        return "hold" if held and name_holders(held, await self._find_records(note)) else None
+        if not (held := await self.holds.find_records(note.tenant)):
+            return None
+        records = await self._find_records(note)
+        async for late in self.backlogs.find_records(note):
+            records.merge(late)
+        return "hold" if name_holders(held, records) else None
 
     async def hide(self, ctx: Context, records: Records) -> Records:
         """Hide records, so that the eraser removes them; return those that legal holds keep."""

@@ -17,6 +17,7 @@ from mnemolog.service.errors import invalid_argument
 from mnemolog.service.models import NoArguments, make_part
 from mnemolog.service.ports import Ports
 from mnemolog.service.retention_models import (
+    OPEN_ERASURE,
     PolicyChange,
     PolicyDays,
     RetentionPolicy,
@@ -96,6 +97,9 @@ class Retention(UseCases):
         times: dict[tuple[str, str], list[int]] = defaultdict(list)
         for hidden in await self.ports.due.all_hidden():
             times[hidden.tenant, hidden.kind].append(hidden.since)
+        for note in await self.ports.people.views.notes():
+            if note.what != "hold":
+                times[note.tenant, OPEN_ERASURE].append(note.created)
         places = await self.ports.sweeps.find_unpurged()
         now = self.ports.clock()
         items = [describe_unerased(*group, len(since), min(since), now) for group, since in sorted(times.items())]

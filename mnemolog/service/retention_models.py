@@ -80,6 +80,10 @@ class Sweep(ResultModel):
     refused: list[SweepCount]
 
 
+OPEN_ERASURE = "erasure"
+"""The kind of `Unerased` that counts recorded erasures which have not hidden all their data yet."""
+
+
 class Unerased(ResultModel):
     """A tenant's hidden things of one kind; without a tenant, a kind of place that may contain erased data."""
 

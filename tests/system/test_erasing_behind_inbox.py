@@ -150,6 +150,22 @@ def test_guarantee_7_a_waiting_record_that_writes_into_a_newer_memory(stack):
     until(lambda: read_texts(http) == ["later still"], pause=0.5)
 
 
+def test_an_erasure_shows_that_it_waits_for_the_inbox_and_then_for_a_later_hold(stack):
+    http = stack.gateway.http
+    job = hold_up_inbox(stack)
+    publish(stack, memory_event("ann", "waited"))
+    erasure = http.delete("/people/ann").json()["id"]
+    assert "local: 1 erasure at work" in stack.run("retention", "status")
+    http.post("/memories", json={"user": "ann", "text": "later"}).raise_for_status()
+    http.put("/people/ann/hold", json={}).raise_for_status()
+    job.abort_transaction(60)
+    until(lambda: http.get(f"/audit/erasures/{erasure}").json()["reason"] == "hold", pause=0.5)
+    assert read_texts(http) == ["later", "waited"]
+    http.delete("/people/ann/hold").raise_for_status()
+    until(lambda: read_texts(http) == ["later"], pause=0.5)
+    until(lambda: "erasure at work" not in stack.run("retention", "status"))
+
+
 def test_guarantee_7_a_tenant(stack):
     http = stack.gateway.http
     job = hold_up_inbox(stack)
