@@ -83,6 +83,8 @@ def _decode_json(value: bytes, content_type: str) -> Any:
     if charset not in _CHARSETS:
         detail = "content-type: its charset is not supported; send UTF-8"
         raise Malformed(detail)
+    if charset == "utf-16" and value.startswith(b"\0"):  # Without a mark, Python assumes this machine's byte order.
+        charset = "utf-16-be"
     if not charset.startswith("utf-16") and (prefix := _REGISTRY_PREFIX.match(value)):
         value = value[prefix.end() :]
     try:

@@ -87,6 +87,7 @@ def make_forms():
         ),
         "null for what is not set": (inbox_event("1", text="Größe", datacontenttype=None, subject=None), {}),
         "binary from a registry": (b"\0\0\0\0{" + data.encode(), binary),
+        "UTF-16 without a mark": (whole.encode("utf-16-be"), {"content-type": "application/json; charset=utf-16"}),
         "UTF-16": (whole.encode("utf-16-be"), {"content-type": "application/cloudevents+json; charset=utf-16be"}),
         "a byte-order mark": (whole.encode("utf-8-sig"), {}),
         "a charset inside": (inbox_event("1", text="Größe", datacontenttype="application/json; charset=utf-8"), {}),
