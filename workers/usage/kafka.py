@@ -185,8 +185,8 @@ def _take_record(selections: Sequence[UsageFilter], found: dict[bytes, UsageReco
         return
     try:
         record = decode_usage(key.decode(), value)
-    except (Malformed, UnicodeError) as error:
-        _log.warning("skipped a usage record that cannot be read: %s", error)
+    except (Malformed, UnicodeError):  # The error may quote the record.
+        _log.warning("skipped a usage record that cannot be read, at offset %d", read.offset)
         return
     if any(wanted.fits(record) for wanted in selections):
         found[key] = record
