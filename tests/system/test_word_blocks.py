@@ -67,6 +67,8 @@ def record_commands(client):
     """Provide a list that afterwards has all commands that Redis has run meanwhile, also those of scripts."""
     commands = []
     with client.monitor() as monitor:
+        # The client's own pattern loses all arguments after one that ends in a backslash, as one packed id in 256 does.
+        monitor.command_re = re.compile(r'"((?:[^"\\]|\\.)*)"')
         yield commands
         client.echo("enough")
         while (command := monitor.next_command()["command"]) != "ECHO enough":
