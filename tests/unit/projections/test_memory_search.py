@@ -41,13 +41,13 @@ class Angles:
 class Memories:
     """Memories in views and, unless told otherwise, in the index."""
 
-    def __init__(self, wait: float = 60) -> None:
-        """Start empty; `wait` is how long a strict question waits."""
+    def __init__(self) -> None:
+        """Start empty."""
         self.store = MemoryStore()
         self.vectors = InMemoryVectors(2)
         self.offset = 0
         self.texts: dict[str, str] = {}
-        self.search = ScopedSearch(self.store, self.vectors, Angles(), self.wait_indexed, wait=wait)
+        self.search = ScopedSearch(self.store, self.vectors, Angles(), self.wait_indexed, wait=60)
 
     async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
         """Wait in vain if the index is behind: nothing indexes here."""
@@ -170,7 +170,7 @@ def test_an_answer_tells_how_many_memories_are_not_indexed_yet() -> None:
     """Words find them meanwhile; a strict question is refused instead."""
 
     async def story() -> None:
-        memories = Memories(wait=0.1)
+        memories = Memories()
         await memories.add("10 indexed")
         await memories.add("20 other", indexed=False)
         await memories.add("30 fresh", indexed=False)
@@ -180,6 +180,8 @@ def test_an_answer_tells_how_many_memories_are_not_indexed_yet() -> None:
             ("10 indexed", False),
             ("30 fresh", True),
         }
+        # Only the refusal gets a short wait, because that also limits the embedding of the query on a thread.
+        memories.search = ScopedSearch(memories.store, memories.vectors, Angles(), memories.wait_indexed, wait=0.1)
         with pytest.raises(Unavailable, match="behind"):
             await memories.ask("0 fresh", strict=True)
         assert (await memories.ask("0 fresh", mode="words", strict=True)).waiting == 0
@@ -238,7 +240,7 @@ def test_a_memory_added_during_a_strict_search_does_not_fail_it(monkeypatch: pyt
     """The index has the earlier one ahead of its checkpoint, so it is looked up before and after the ranking."""
 
     async def story() -> None:
-        memories = Memories(wait=0.1)
+        memories = Memories()
         await memories.add("10 earlier", indexed=False)
         (identifier,), (vector,) = memories.texts, Angles().embed(["10"])
         await memories.vectors.apply(0, [Point(identifier, 0, SCOPE, vector)], [], 0)

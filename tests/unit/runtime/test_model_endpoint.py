@@ -118,7 +118,10 @@ class MoodyEndpoint:
 
 def search_all(memory, user):
     """Return all that has a vector, unless the index or the endpoint is not ready."""
-    hits = memory.search("good", user=user, mode="meaning", limit=50, threshold=0)
+    try:
+        hits = memory.search("good", user=user, mode="meaning", limit=50, threshold=0)
+    except Unavailable:
+        return None
     return None if hits.missing else hits
 
 
