@@ -9,7 +9,8 @@ from mnemolog.projections.words.terms import normalize_text
 
 _UNSPACED = "\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff\u3040-\u30ff\u3400-\u4dbf\u4e00-\u9fff\uac00-\ud7af"
 _WORD = re.compile(f"([{_UNSPACED}]+)|([^\\W_{_UNSPACED}]+)")
-_DIGIT_GROUPS = re.compile(r"[0-9]+(?:[ .,'-][0-9]+)+")
+_DIGIT_GROUPS = re.compile(r"(?<![0-9])[0-9]++(?:[ .,'-][0-9]++)+")
+"""It starts only at the first digit of a run, or a long number would take quadratic time."""
 _ENDING = re.compile(r"(?<=[a-z]{3})(?:ing|ed|es|e|s)$")
 _SENTENCE_END = re.compile("(?<=[.!?])\\s+|[\n\u3002\uff01\uff1f]")
 _FILLERS = (
