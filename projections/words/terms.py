@@ -21,6 +21,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from mnemolog.domain.normal_forms import normalize_unicode
+
 Codes = NDArray[np.uint64]
 
 MAX_TEXT_CHARACTERS = 100_000
@@ -99,8 +101,8 @@ def list_han_characters(text: str) -> list[str]:
 def normalize_text(text: str) -> str:
     """Return a text without differences that are ignored in comparisons."""
     if not text.isascii():
-        apart = unicodedata.normalize("NFKD", text).casefold()
-        text = unicodedata.normalize("NFKC", _OPTIONAL.sub("", apart)).translate(_VARIANTS)
+        apart = normalize_unicode("NFKD", text).casefold()
+        text = normalize_unicode("NFKC", _OPTIONAL.sub("", apart)).translate(_VARIANTS)
         text = _OTHER_DIGIT.sub(lambda digit: str(int(digit[0])), text)
     return text.lower().replace("\0", " ")
 
