@@ -25,7 +25,7 @@ from mnemolog.domain.erasure.ranges import Erase, ThingTarget
 from mnemolog.domain.ports.queries import Filter, ThingKind
 from mnemolog.domain.ports.usage import Usage, UsageFilter, UsageRecord, UsageScope
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.ids import slot_in, slot_of
+from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.schema import Id, Name
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.domain.values.times import to_text
@@ -197,7 +197,7 @@ class Erasures(UseCases):
     async def _count_owner(self, tenant: str, agent: str, user: str) -> _Preview:
         counts = dict.fromkeys(("memories", "messages", "spaces", "usage_logs"), 0)
         owner = Records(owners={(agent, user): 0})
-        if holders := await self.ports.people.holds.find_holders(tenant, slot_of(tenant, agent, user), owner):
+        if holders := await self.ports.people.holds.find_holders(tenant, owner):
             return counts, holders
         rows = Filter(agent, user, retired=None)
         counts["memories"] = await self.ports.queries.count_memories(tenant, rows)
@@ -215,7 +215,7 @@ class Erasures(UseCases):
             thing = Records(owners={} if row is None else {(row["agent"], row["invoker"]): 0})
         else:
             thing = Records(spaces={identifier}) if kind == "space" else Records(sessions={identifier: ""})
-        if holders := await self.ports.people.holds.find_holders(tenant, slot_in(identifier), thing):
+        if holders := await self.ports.people.holds.find_holders(tenant, thing):
             return {_PLURALS[kind]: 0}, holders
         counts = {_PLURALS[kind]: 1}
         if taken := await self.find_taken_along(tenant, request):
@@ -237,7 +237,6 @@ class Erasures(UseCases):
         extent = await self._find_tenant_edge(ctx)
         if await people.edges.wait_briefly(extent.edge) and await people.edges.wait(ctx, extent.edge):
             return report(reason="lag")
-        await people.holds.extend(ctx.tenant)
         held = await people.holds.find_records(ctx.tenant)
         # This comes first, too: the records that still name an owner are deleted as soon as the owner is hidden.
         counts["usage_logs"] = await self._anonymize_reads(ctx.tenant, list(held))

@@ -1,11 +1,19 @@
-"""Legal holds. One is recorded in each slot with data of the person, because each slot decides by itself."""
+"""Place and end legal holds. The sequencer enforces them, so whoever deletes need not ask here first."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
 
-from mnemolog.domain.aggregates.person import ClosePerson, HoldOf, HoldPerson, PersonIn, PersonNote, Things
+from mnemolog.domain.aggregates.person import (
+    ClosePerson,
+    HoldOf,
+    HoldPerson,
+    PersonIn,
+    PersonNote,
+    Things,
+    list_hold_slots,
+)
 from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.ids import slot_of
@@ -20,10 +28,11 @@ ACTOR = f"{WORKERS}retention"
 
 
 class Holds:
-    """Places, extends and ends holds. Only what is missing is sent, so a repeat needs no idempotency key."""
+    """Places and ends holds. Only what is missing is sent, so a repeat needs no idempotency key."""
 
     def __init__(self, bus: CommandBus, store: Store, partitions: int) -> None:
         self._bus = bus
+        self._partitions = partitions
         self._people = StorePeople(store, partitions)
         self._finder = RecordFinder(store, partitions)
 
@@ -36,49 +45,46 @@ class Holds:
         users = sorted({note.user for note in await self.find(tenant)})
         return {user: await self._finder.find_person(tenant, user) for user in users}
 
-    async def find_holders(self, tenant: str, slot: int, thing: Records) -> list[str]:
-        """Return the people whose holds would refuse a command that erases an owner's data, a space or a session.
-
-        A command is decided by the holds in its slot, which may not cover yet what is newer than they are.
-        """
-        notes = [note for note in await self.find(tenant) if note.slot == slot]
+    async def find_holders(self, tenant: str, thing: Records) -> list[str]:
+        """Return the people whose holds would refuse a command that erases an owner's data, a space or a session."""
         if thing.owners:
-            return sorted({note.user for note in notes for agent in note.agents if (agent, note.user) in thing.owners})
-        users = sorted({note.user for note in notes})
-        return name_holders({user: await self._finder.find_person(tenant, user) for user in users}, thing)
+            return sorted({note.user for note in await self.find(tenant)} & {user for _, user in thing.owners})
+        return name_holders(await self.find_records(tenant), thing)
 
     async def place(self, ctx: Context, user: str, reason: str | None) -> None:
-        """Hold all that is stored about a person now."""
-        await self._add_missing(ctx, user, reason, await self.find(ctx.tenant, user))
+        """Hold all that is stored about a person, now or later."""
+        records = await self._finder.find_person(ctx.tenant, user)
+        await self._add_missing(ctx, user, reason, await self.find(ctx.tenant, user), records)
 
     async def release(self, ctx: Context, user: str) -> bool:
         """End a person's hold; return whether there was one."""
         closed = set[str]()
-        # A worker may extend the hold while its notes are being closed.
+        # A worker may spread the hold while its notes are being closed.
         while left := [note.id for note in await self.find(ctx.tenant, user) if note.id not in closed]:
             await self._close_notes(ctx, left)
             closed.update(left)
         return bool(closed)
 
-    async def extend(self, tenant: str | None = None) -> None:
-        """Hold what has been stored about people since their holds were placed."""
+    async def spread(self) -> None:
+        """Bring every hold to the partitions that lack it: it is of an earlier release, or they were added since."""
         by_person: dict[tuple[str, str], list[HoldOrErasure]] = defaultdict(list)
-        for note in await self.find(tenant):
+        for note in await self.find():
             by_person[note.tenant, note.user].append(note)
-        for (whose, user), notes in by_person.items():
-            ctx = Context(Principal(whose, ACTOR))
-            added = await self._add_missing(ctx, user, notes[-1].reason, notes)
-            # If only newer extensions are left, the hold was released meanwhile, and they must not bring it back.
-            left = await self.find(whose, user) if added else ()
+        for (tenant, user), notes in by_person.items():
+            ctx = Context(Principal(tenant, ACTOR))
+            added = await self._add_missing(ctx, user, notes[-1].reason, notes, Records())
+            # If only newer copies are left, the hold was released meanwhile, and they must not bring it back.
+            left = await self.find(tenant, user) if added else ()
             if left and all(note.actor == ACTOR and note not in notes for note in left):
                 await self._close_notes(ctx, added)
 
     async def _add_missing(
-        self, ctx: Context, user: str, reason: str | None, notes: Sequence[HoldOrErasure]
+        self, ctx: Context, user: str, reason: str | None, notes: Sequence[HoldOrErasure], records: Records
     ) -> list[str]:
-        """Hold the data that a person's `notes` do not cover; return the ids of the new notes."""
-        records = await self._finder.find_person(ctx.tenant, user)
-        slots: dict[int, set[str]] = {slot: set() for slot in (slot_of(ctx.tenant), *records.find_slots(ctx.tenant))}
+        """Write what a person's `notes` lack for the partitions and for `records`; return the ids of the new notes."""
+        # The tenant's own slot comes first, because it refuses the erasure of the whole person.
+        needed = (slot_of(ctx.tenant), *list_hold_slots(ctx.tenant, self._partitions), *records.find_slots(ctx.tenant))
+        slots: dict[int, set[str]] = {slot: set() for slot in needed}
         for agent, _ in records.owners:
             slots[slot_of(ctx.tenant, agent, user)].add(agent)
         known: dict[int, set[str]] = defaultdict(set)

@@ -232,8 +232,6 @@ class ErasablePeople:
         """Hide what is left of a note's data, and close the note if that was all."""
         extent = Extent.model_validate(note.extent) if note.extent else None
         records = await self._find_records(note)
-        if records.spaces or records.sessions or records.events:
-            await self.holds.extend(ctx.tenant)
         counts = Counter(records.count())
         counts |= Counter[Any](extent.counts if extent else {})
         left = await self.hide(ctx, records)
@@ -256,7 +254,6 @@ class ErasablePeople:
 
     async def _hide_late(self, ctx: Context, records: Records) -> Records:
         """Hide what a backlog has made. Its owners may have newer data, so their rows are erased one by one."""
-        await self.holds.extend(ctx.tenant)
         left = await self.hide(ctx, replace(records, owners={}))
         rows = {row: _erase("memory" if kind_of(row) == "memory" else "message", own_id(row)) for row in records.rows}
         if await self._send(ctx, rows):

@@ -83,7 +83,6 @@ class Retention(UseCases):
             detail = "lies in the future: nothing can be deleted before its time, but a dry run can count it"
             raise invalid_argument(detail, "as_of")
         else:
-            await self.ports.people.holds.extend(request.tenant)
             deleted, refused = await self.ports.sweeps.run(as_of, request.tenant, _report_progress(ctx))
         return Sweep(
             as_of=to_text(as_of), dry_run=request.dry_run, records=_list_counts(deleted), refused=_list_counts(refused)
@@ -128,7 +127,6 @@ async def read_policy(ports: Ports, tenant: str, **changed_days: int | None) -> 
 async def count_expired(ports: Ports, policy: Policy, as_of: int) -> Expired:
     """Count what a policy does not keep at an instant (µs). A category that it keeps for ever is left out."""
     expired = Expired(Counter(), Counter())
-    # A sweep first extends each hold to all data of its person, so the person decides and not the agents of the hold.
     held_users = {note.user for note in await ports.people.holds.find(policy.tenant)}
     for category in CATEGORIES:
         if (cutoff := cutoff_of(policy, category, as_of)) is not None:

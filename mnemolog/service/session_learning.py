@@ -55,11 +55,15 @@ class _Refused(MnemologError):
 
 @dataclass(slots=True)
 class _Tries:
-    """What earlier tries of a due session have left. `pieces` are the readings by the hashes of their lines."""
+    """What earlier tries of a due session have left. `pieces` are the readings by the hashes of their lines.
+
+    `held` are the sentences that were stored when a legal hold kept the session from being completed.
+    """
 
     pieces: dict[frozenset[int], Reading] = field(default_factory=dict)
     progress: Progress = field(default_factory=Progress)
     stored: Sequence[ExtractedSentence] = ()
+    held: Sequence[ExtractedSentence] | None = None
     backoff: Backoff = field(default_factory=Backoff)
 
 
@@ -139,7 +143,12 @@ class SessionLearning:
         if events != await self._read_events(session) or await self._load(due) is None:
             return False  # People are still talking, or no sentence about them may reach the log any more.
         if not any(reading.failed for reading in tries.pieces.values()):
-            await self._store(session, sentences, before, max((event["created"] for event in events), default=0))
+            through = max((event["created"] for event in events), default=0)
+            try:
+                await self._store(session, sentences, before, through, is_written=sentences == tries.held)
+            except _Refused as refusal:
+                tries.held = sentences if refusal.reason is Reason.HELD else None
+                raise
             return True
         if sentences != tries.stored:
             _log.error("the model fails on some events of session %s, which stays due", due.session)
@@ -173,7 +182,13 @@ class SessionLearning:
         ]
 
     async def _store(
-        self, session: _Session, sentences: Sequence[ExtractedSentence], before: _Versions, through: int | None
+        self,
+        session: _Session,
+        sentences: Sequence[ExtractedSentence],
+        before: _Versions,
+        through: int | None,
+        *,
+        is_written: bool = False,
     ) -> None:
         """Write the memories. With `through`, the time of the newest event, the session is complete."""
         _, agent, user = session.scope
@@ -184,14 +199,17 @@ class SessionLearning:
                 target = Keyed(agent=agent, invoker=user, key=key, expected=before.pop(key, ("", 0))[1])
                 metadata = {**session.metadata, **session.source, "events": list(sentence.cites)}
                 put = PutMemory(target=target, parts=(NewMemory(content=sentence.text, metadata=metadata),))
-                written.append(await self._require(session, put))
+                if not is_written:
+                    written.append(await self._require(session, put))
             if through is None:
                 return
             for memory, version in before.values():
                 await self._require(session, DeleteMemory(target=MemoryTarget(memory=memory, expected=version)))
             done = ExtractedTarget(**session.source, user=session.space["user"], through=to_text(through))
             await self._require(session, CompleteExtraction(target=done))
-        except _Refused:
+        except _Refused as refusal:
+            if refusal.reason is Reason.HELD:  # The memories are right; the session is completed after the release.
+                raise
             for accepted in written:
                 (fact,) = accepted.facts
                 taken = MemoryTarget(memory=fact.subject, expected=fact.version + 1)

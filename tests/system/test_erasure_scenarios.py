@@ -158,6 +158,28 @@ def test_guarantee_7_what_a_hold_keeps_is_told_and_goes_with_its_release(site, e
     assert ann.read() == ["new"] * 3
 
 
+@pytest.mark.parametrize("site", ["folder", "server", "kafka"], indirect=True)
+def test_guarantee_7_a_hold_keeps_what_a_new_agent_stores_and_the_log_verifies(site):
+    ann = Person(site)
+    site.hold(ann.name, held=True)
+    agents = [f"newcomer{number}" for number in range(6)]
+    for agent in agents:
+        owner = {"agent": agent, "invoker": ann.name}
+        site.publish(wishes.add_memory("kept", **owner), wishes.erase_owner(**owner), wishes.add_memory("too", **owner))
+    with site.open() as memory:
+        for agent in agents:
+            until(lambda agent=agent: "too" in [entry.text for entry in memory.list(user=ann.name, agent=agent)])
+            entries = memory.list(user=ann.name, agent=agent)
+            assert len(entries) == 2
+            with pytest.raises(Conflict, match="legal hold"):
+                memory.delete(entries[0].id)
+        site.hold(ann.name, held=False)
+        memory.delete(entries[1].id)
+    verified = site.run("audit", "verify")
+    assert verified.returncode == 0, verified.stdout + verified.stderr
+    assert site.forget("client", ann.name, "after the hold")["done"]
+
+
 @pytest.mark.parametrize(("site", "entry"), [way for way in WAYS if way[1] != "client"], indirect=["site"])
 def test_guarantee_7_a_tenant_goes_but_for_who_is_held(site, entry):
     held, other = sorted([Person(site), Person(site)], key=lambda person: person.name)

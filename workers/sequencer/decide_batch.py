@@ -9,6 +9,8 @@ This is the sequencer's core. It does no I/O of its own, so tests and simulation
    never blocks the partition (guarantee 10).
 4. If the state itself cannot be read, no command is at fault: the batch fails, and nothing of it is decided.
 5. A batch ends once it has `WORK_LIMIT` facts and null records, which bounds its time and memory.
+6. A decision that would delete data of a held person is refused. It rests on another slot, which an audit does not see
+   when it decides again. So the refusal leaves a dead letter, and a folder's log discards the command (ADR 0034).
 """
 
 from __future__ import annotations
@@ -20,10 +22,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from mnemolog.domain.aggregates.maintenance import ExpireRecord
 from mnemolog.domain.aggregates.memory import DeleteMemory
 from mnemolog.domain.aggregates.message import DeleteConversation
+from mnemolog.domain.aggregates.person import is_held
 from mnemolog.domain.aggregates.state import OwnerState
 from mnemolog.domain.codec import Envelope, decode_command, encode_outcome
 from mnemolog.domain.decider import decide
-from mnemolog.domain.erasure import ranges
+from mnemolog.domain.erasure import hold, ranges
 from mnemolog.domain.erasure.ranges import Erase, Erased, EraseRange
 from mnemolog.domain.fold import evolve
 from mnemolog.domain.inbox import make_dead_letter, parse_origin
@@ -89,9 +92,13 @@ class Sequencer:
         source = Position(state.position.epoch, record.offset)
         seen = state.position
         result = self._decide_record(record, read, source, batch)
+        is_kept = isinstance(read, Envelope) and isinstance(result, list) and self._deletes_held_data(read, result)
+        if is_kept:
+            result = is_held()
+            batch.dead_letters.append(_make_dead_letter(self._partition, source, f"{result.reason}: {result.detail}"))
         state.position = Position(source.epoch, record.offset + 1)
         state.last_command = record.headers.get("ce_id", "")
-        if _escapes_erasure(read, refused=isinstance(result, Rejected)):
+        if is_kept or _escapes_erasure(read, refused=isinstance(result, Rejected)):
             batch.discard.append(record.offset)
         if result is None:
             return
@@ -147,6 +154,10 @@ class Sequencer:
             detail = f"slot {read.slot} belongs to partition {partition}; name it, or publish to the inbox"
             return Rejected(Reason.MISROUTED, detail)
         return decide(self.state, read, at, source, self.rules)
+
+    def _deletes_held_data(self, envelope: Envelope, sealed: Sequence[tuple[Fact, FactRecord]]) -> bool:
+        facts = [fact for fact, _ in sealed]
+        return hold.deletes_held_data(self.state, envelope.command, facts, self._partition, self._partitions)
 
     def _was_erased_since(self, record: CommandRecord) -> bool:
         """Return whether facts of a repeated command have been erased. Then the repetition must be removed, too."""

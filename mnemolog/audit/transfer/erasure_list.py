@@ -279,11 +279,24 @@ class ReturnedData:
     unknown: int = 0
     origins: set[str] = field(default_factory=set)
 
-    def is_foreign(self, erasures: Erasures) -> bool:
-        """Tell whether the list is of another log, or of a copy that has gone another way."""
-        if erasures.origins is not None and self.origins and self.origins.isdisjoint(erasures.origins):
-            return True
-        return bool(self.unknown)
+    def find_mismatch(self, erasures: Erasures) -> str | None:
+        """Return why the list may not protect this log, with advice; None if it fits."""
+        if erasures.origins and not self.origins.isdisjoint(erasures.origins):
+            if not self.unknown:
+                return None
+            return (
+                f"the list of erasures is of this log, but lacks {self.unknown:,} facts that were erased here, so it"
+                " may lack later erasures, too. It comes from a folder that lost records in a repair, or from a copy"
+                " that was used separately. Take a list that was written before that, such as erasures.jsonl of your"
+                " newest backup from then, and bring a copy of it up to date with `mnemolog erasures list FILE` on the"
+                " present folder"
+            )
+        if self.unknown or (erasures.origins is not None and self.origins):
+            return (
+                "the list of erasures is of another log, so it would not keep erased data from coming back. Take the"
+                " list of the log that this one was copied from"
+            )
+        return None
 
 
 async def find_returned(

@@ -8,7 +8,8 @@
    that removed any of them. From there on the state is right again (the law of holes). Facts folded in this way are
    counted.
 4. A decision never needs another slot, so a partition's slots can be divided among processes, each with its own state.
-5. A command that has a dead letter and no facts stays refused: a sequencer of an earlier release could not read it.
+5. A command that has a dead letter and no facts stays refused: a legal hold in another slot forbade it, or a
+   sequencer of an earlier release could not read it.
 """
 
 from __future__ import annotations

@@ -262,7 +262,13 @@ def evolve(reader: StateReader, state: MemoryState | None, fact: Fact, delta: De
 def _open(reader: StateReader, fact: Fact, added: MemoryAdded) -> MemoryState:
     whose = fact.tenant, added.agent, added.invoker
     key = b"" if added.key is None else key_mark(reader, *whose, added.key)
-    state = MemoryState(owner_mark(reader, *whose), ordinal=fact.ordinal, key=key, expires=parse_expiry(added.expires))
+    state = MemoryState(
+        owner_mark(reader, *whose),
+        ordinal=fact.ordinal,
+        key=key,
+        expires=parse_expiry(added.expires),
+        user=reader.mark("user", fact.tenant, added.invoker),
+    )
     if added.learned is None:
         return state
     sources = (

@@ -235,7 +235,8 @@ def evolve(reader: StateReader, state: GroupState | None, fact: Fact, delta: Del
             delta.groups[message_of(fact.subject)] = fact.stream
             owner = owner_mark(reader, fact.tenant, agent, invoker)
             delta.owned[owner, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
-            return GroupState(name=name, next=number + 1, live=state.live + 1, owner=owner)
+            user = reader.mark("user", fact.tenant, invoker)
+            return GroupState(name=name, next=number + 1, live=state.live + 1, owner=owner, user=user)
         case MessageErased(took=took, ended=ended, next=following, live=live):
             for gone in took:
                 delta.groups[message_of(gone.subject)] = None
@@ -245,7 +246,7 @@ def evolve(reader: StateReader, state: GroupState | None, fact: Fact, delta: Del
                 if facts > 1:
                     delta.keys[status_mark(reader, subject)] = None
             if not ended:
-                return GroupState(name=state.name, next=following, live=live, owner=state.owner)
+                return state._replace(next=following, live=live)
             if state.name:
                 delta.keys[state.name] = None
             return Ended()

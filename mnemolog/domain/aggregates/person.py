@@ -3,7 +3,8 @@
 1. Both are facts that name the person, in a stream of their own. The fact that ends one erases the fact that names the
    person, so no name stays.
 2. A person's data lies in many slots, and each slot decides by its own facts. So a hold is written to every slot that
-   has data of the person, with the agents that keep it there. `mnemolog.domain.erasure.hold` enforces it.
+   has data of the person, with the agents that keep it there. For all data that comes later, it is also written to one
+   slot of each partition (`list_hold_slots`). `mnemolog.domain.erasure.hold` enforces it.
 3. `ErasePerson` only records the request with its `Extent`; `service.person_erasure` carries it out.
 """
 
@@ -27,7 +28,7 @@ from mnemolog.domain.aggregates.state import (
 )
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.ids import SLOTS
+from mnemolog.domain.values.ids import SLOTS, slot_of
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.schema import Command, Id, Name, Part, Payload, Target, dump_given
 from mnemolog.domain.values.streams import own_id, stream
@@ -164,6 +165,12 @@ class PersonErased(ranges.Erased):
 
 
 # ---- fold ------------------------------------------------------------------------------------------------------------
+
+
+def list_hold_slots(tenant: str, partitions: int) -> range:
+    """Return the slots that have all holds of a tenant, by partition. The tenant's own slot is one of them."""
+    first = slot_of(tenant) // partitions * partitions
+    return range(first, first + partitions)
 
 
 def make_hold_mark(reader: StateReader, slot: int, mark: bytes = b"") -> bytes:

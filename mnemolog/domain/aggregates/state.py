@@ -77,7 +77,7 @@ class MemoryState(NamedTuple):
     a `piece`, a `lineage`, and `sources`: the marks of both and of its conversation. Learning does not replace one that
     a caller has `edited`, or `kept` beside its successor. It is `known` since its messages were said (µs), and `late`
     if a member of its lineage is from later ones. `repeats` is the id of the first member that said the same.
-    Only of a learned memory does the state know whether it is `pinned`.
+    Only of a learned memory does the state know whether it is `pinned`. `user` is the mark of the invoker alone.
     """
 
     owner: bytes = b""
@@ -96,6 +96,7 @@ class MemoryState(NamedTuple):
     late: bool = False
     repeats: str = ""
     pinned: bool = False
+    user: bytes = b""
 
     def is_current(self, at: int) -> bool:
         """Tell whether the memory is neither retired nor expired at a time (µs)."""
@@ -105,13 +106,14 @@ class MemoryState(NamedTuple):
 class GroupState(NamedTuple):
     """A message group: the mark of its agent, invoker and name, the next number, and how many messages remain.
 
-    `owner` is the mark of only agent and invoker.
+    `owner` is the mark of only agent and invoker, `user` that of the invoker alone.
     """
 
     name: bytes = b""
     next: int = 0
     live: int = 0
     owner: bytes = b""
+    user: bytes = b""
 
 
 class OwnerState(NamedTuple):

@@ -1,14 +1,34 @@
 """Legal holds: a command that would delete data of a person under a legal hold is refused, for every caller.
 
-An erasure that began before the hold continues, because hidden data cannot be shown again.
+1. `refusal` is a part of `decide`. It knows only the holds in the command's slot, so an audit can repeat it.
+2. `deletes_held_data` is the sequencer's check of every decision. It goes by the facts that are about to be written and
+   by the person, so it also covers agents, spaces and sessions that are newer than the hold (ADR 0034).
+3. An erasure that began before the hold continues, because hidden data cannot be shown again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Sequence
+from enum import Enum, auto
 
-from mnemolog.domain.aggregates import maintenance, memory, message, session_commands, space
-from mnemolog.domain.aggregates.person import is_held, make_hold_mark
+from mnemolog.domain.aggregates import (
+    access,
+    budget,
+    importing,
+    learning,
+    maintenance,
+    memory,
+    message,
+    person,
+    policy,
+    retirement,
+    session,
+    session_commands,
+    space,
+    space_importing,
+    undo,
+)
 from mnemolog.domain.aggregates.state import (
     DecisionContext,
     GroupState,
@@ -18,76 +38,180 @@ from mnemolog.domain.aggregates.state import (
     StateReader,
 )
 from mnemolog.domain.erasure import owner, ranges
+from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Rejected
 from mnemolog.domain.values.schema import Command
-from mnemolog.domain.values.streams import stream
+from mnemolog.domain.values.streams import own_id, stream, tenant_of
 
 _SESSIONS = 10_000
-"""The most sessions of a space that are searched for participants under a legal hold."""
+"""The most sessions of a space that `refusal` searches for participants. Stored decisions depend on this number."""
+_ALL_ROWS = sys.maxsize
+
+
+class Deletes(Enum):
+    """Whether a kind of command deletes memories, messages, spaces, sessions or events."""
+
+    NEVER = auto()
+    ITS_TARGET = auto()
+    BY_STRATEGY = auto()
+    """It is a write, but a lifecycle strategy may hide the session because of it."""
+
+
+DELETES: dict[type[Command], Deletes] = {
+    space.CreateSpace: Deletes.NEVER,
+    space.UpdateSpace: Deletes.NEVER,
+    space.DeleteSpace: Deletes.ITS_TARGET,
+    session_commands.CreateSession: Deletes.NEVER,
+    session_commands.UpdateSession: Deletes.BY_STRATEGY,
+    session_commands.DeleteSession: Deletes.ITS_TARGET,
+    session_commands.AppendEvents: Deletes.BY_STRATEGY,
+    session_commands.UpdateEvents: Deletes.BY_STRATEGY,
+    session_commands.DeleteEvent: Deletes.ITS_TARGET,
+    memory.AddMemory: Deletes.NEVER,
+    memory.PutMemory: Deletes.NEVER,
+    memory.UpdateMemory: Deletes.NEVER,
+    memory.DeleteMemory: Deletes.ITS_TARGET,
+    retirement.RetireMemory: Deletes.NEVER,
+    retirement.RestoreMemory: Deletes.NEVER,
+    retirement.RetireExpired: Deletes.NEVER,
+    message.AddMessage: Deletes.NEVER,
+    message.AddMessages: Deletes.NEVER,
+    message.DeleteConversation: Deletes.ITS_TARGET,
+    message.DeleteMessage: Deletes.ITS_TARGET,
+    learning.Learn: Deletes.NEVER,
+    undo.Undo: Deletes.NEVER,
+    importing.ImportRecords: Deletes.NEVER,
+    space_importing.ImportSpace: Deletes.NEVER,
+    policy.SetRetention: Deletes.NEVER,
+    budget.SpendTokens: Deletes.NEVER,
+    access.CreateClient: Deletes.NEVER,
+    access.RevokeClient: Deletes.NEVER,
+    access.CreateToken: Deletes.NEVER,
+    access.RevokeToken: Deletes.NEVER,
+    access.CreateKey: Deletes.NEVER,
+    access.RevokeKey: Deletes.NEVER,
+    ranges.EraseRange: Deletes.ITS_TARGET,
+    ranges.Erase: Deletes.ITS_TARGET,
+    owner.EraseOwner: Deletes.ITS_TARGET,
+    person.ErasePerson: Deletes.NEVER,  # It only records the request; other commands carry it out.
+    person.HoldPerson: Deletes.NEVER,
+    person.ClosePerson: Deletes.NEVER,
+    maintenance.ExpireRecord: Deletes.ITS_TARGET,
+    maintenance.ExecuteStrategy: Deletes.ITS_TARGET,
+    maintenance.CompleteExtraction: Deletes.BY_STRATEGY,
+    maintenance.Hide: Deletes.ITS_TARGET,
+}
+"""Every kind of command must be listed, or it cannot be decided."""
+
+DELETING_FACTS = frozenset(
+    {
+        memory.MemoryDeleted,
+        memory.MemoryErased,
+        message.MessageErased,
+        owner.OwnerErased,
+        session.EventDeleted,
+        session.SessionDeleted,
+        session.SessionErased,
+        space.SpaceDeleted,
+        space.SpaceErased,
+    }
+)
 
 
 def refusal(reader: StateReader, context: DecisionContext, command: Command) -> Rejected | None:
-    """Return a rejection if the command deletes data under a legal hold, otherwise None."""
-    about = _find_deletion_target(command)
-    if about is None or not reader.list_owned(make_hold_mark(reader, context.slot), 1):
+    """Return a rejection if a hold in the command's slot keeps its target, otherwise None."""
+    if DELETES[type(command)] is not Deletes.ITS_TARGET or _continues_erasure(command):
         return None
-    if isinstance(command, owner.EraseOwner | message.DeleteConversation):
-        marks = iter([memory.owner_mark(reader, context.tenant, command.target.agent, command.target.invoker)])
+    if not reader.list_owned(person.make_hold_mark(reader, context.slot), 1):
+        return None
+    marks = filter(None, _list_target_marks(reader, context.tenant, command))
+    is_kept = any(reader.list_owned(person.make_hold_mark(reader, context.slot, mark), 1) for mark in marks)
+    return person.is_held() if is_kept else None
+
+
+def deletes_held_data(
+    reader: StateReader, command: Command, facts: Sequence[Fact], partition: int, partitions: int
+) -> bool:
+    """Tell whether the facts of a decision delete data of a held person. `reader` must not include them yet."""
+    deletions = {fact.stream: fact for fact in facts if type(fact.payload) in DELETING_FACTS}
+    if not deletions or _continues_erasure(command):
+        return False
+    tenant = facts[0].tenant
+    slot = person.list_hold_slots(tenant, partitions)[partition]
+
+    def has_hold(mark: bytes) -> bool:
+        # Tenants may share the slot, and the mark of a participant does not include the tenant.
+        notes = reader.list_owned(person.make_hold_mark(reader, slot, mark), _ALL_ROWS)
+        return any(tenant_of(note.stream) == tenant for note in notes)
+
+    if not reader.list_owned(person.make_hold_mark(reader, slot), 1):
+        return False
+    return any(has_hold(mark) for fact in deletions.values() for mark in _list_person_marks(reader, fact) if mark)
+
+
+def _continues_erasure(command: Command) -> bool:
+    return isinstance(command, ranges.EraseRange) and command.target.cutoff is None
+
+
+def _list_person_marks(reader: StateReader, deletion: Fact) -> Iterator[bytes]:
+    """Yield the marks of the people whose data a fact deletes."""
+    if isinstance(deletion.payload, owner.OwnerErased):
+        yield reader.mark("user", deletion.tenant, deletion.payload.invoker)
+    elif (state := reader.stream(deletion.stream)) and isinstance(state.body, MemoryState | GroupState):
+        yield state.body.user
     else:
-        marks = _compute_marks(reader, context, *about)
-    return (
-        is_held()
-        if any(reader.list_owned(make_hold_mark(reader, context.slot, mark), 1) for mark in marks if mark)
-        else None
-    )
+        yield from _list_stream_marks(reader, deletion.stream, _ALL_ROWS)
 
 
-def _find_deletion_target(command: Command) -> tuple[str, str] | None:  # noqa: PLR0911 -- a case for each deletion
-    """Return kind and id of what a command deletes; None if it deletes nothing or continues a deletion."""
+def _list_target_marks(reader: StateReader, tenant: str, command: Command) -> Iterator[bytes]:
+    """Yield the marks by which a hold in the command's slot would cover its target."""
+    if isinstance(command, owner.EraseOwner | message.DeleteConversation):
+        yield memory.owner_mark(reader, tenant, command.target.agent, command.target.invoker)
+    elif target := _find_deletion_target(command):
+        kind, identifier = target
+        name = reader.group_of(identifier) if kind == "message" else stream(tenant, kind, identifier)  # type: ignore[arg-type]
+        if name:
+            yield from _list_stream_marks(reader, name, _SESSIONS)
+
+
+def _find_deletion_target(command: Command) -> tuple[str, str] | None:
+    """Return kind and id of what a deleting command is about; None for a strategy that deletes nothing."""
     match command:
-        case owner.EraseOwner() | message.DeleteConversation():
-            return "owner", ""
-        case memory.DeleteMemory(target=target):
-            return "memory", target.memory
-        case message.DeleteMessage(target=message_target):
-            return "message", message_target.message
-        case space.DeleteSpace(target=in_space):
-            return "space", in_space.space
-        case session_commands.DeleteSession(target=which):
-            return "session", which.session
-        case session_commands.DeleteEvent(target=event):
-            return "session", event.session
-        case maintenance.ExecuteStrategy(target=timer) if timer.type == "soft_delete":
-            return "session", timer.session
-        case maintenance.ExpireRecord(target=record):
-            return record.kind, record.id
-        case maintenance.Hide(target=hidden):
-            return hidden.kind, hidden.id
-        case ranges.Erase(target=thing):
-            return thing.kind, thing.id
-        case ranges.EraseRange(target=range_) if range_.cutoff is not None:
-            return ("space" if range_.kind == "contents" else range_.kind), range_.id
+        case memory.DeleteMemory():
+            return "memory", command.target.memory
+        case message.DeleteMessage():
+            return "message", command.target.message
+        case space.DeleteSpace():
+            return "space", command.target.space
+        case session_commands.DeleteSession() | session_commands.DeleteEvent():
+            return "session", command.target.session
+        case maintenance.ExecuteStrategy():
+            return ("session", command.target.session) if command.target.type == "soft_delete" else None
+        case maintenance.ExpireRecord() | maintenance.Hide() | ranges.Erase():
+            return command.target.kind, command.target.id
+        case ranges.EraseRange():
+            return ("space" if command.target.kind == "contents" else command.target.kind), command.target.id
         case _:
-            return None
+            detail = f"{type(command).__name__} is declared to delete its target, but has no case here"
+            raise TypeError(detail)
 
 
-def _compute_marks(reader: StateReader, context: DecisionContext, kind: str, identifier: str) -> Iterator[bytes]:
-    """Yield the marks of the people whose data it is: the owner, the user of a space, or participants."""
-    name = reader.group_of(identifier) if kind == "message" else stream(context.tenant, kind, identifier)  # type: ignore[arg-type]
-    found = reader.stream(name) if name else None
-    match found.body if found else None:
+def _list_stream_marks(reader: StateReader, name: str, session_limit: int) -> Iterator[bytes]:
+    """Yield the marks of those whose data a stream is: the owner, the user of a space, or participants."""
+    state = reader.stream(name)
+    match state.body if state else None:
         case MemoryState(owner=mark) | GroupState(owner=mark):
             yield mark
-        case SessionState(participants=people, space=parent):
-            yield from people
-            above = reader.stream(stream(context.tenant, "space", parent))
+        case SessionState(participants=participants, space=parent):
+            yield from participants
+            above = reader.stream(stream(tenant_of(name), "space", parent))
             if above and isinstance(above.body, SpaceState):
                 yield above.body.owner
         case SpaceState(owner=mark):
             yield mark
-            for row in reader.list_owned(space.make_space_mark(reader, identifier), _SESSIONS):
-                session = reader.stream(row.stream)
-                if session and isinstance(session.body, SessionState):
-                    yield from session.body.participants
+            for row in reader.list_owned(space.make_space_mark(reader, own_id(name)), session_limit):
+                inside = reader.stream(row.stream)
+                if inside and isinstance(inside.body, SessionState):
+                    yield from inside.body.participants
         case _:
             return

@@ -22,7 +22,7 @@ from prometheus_client import (
 
 from mnemolog.domain.catalogue import COMMANDS
 from mnemolog.domain.codec import decode_outcome, is_rejection, is_repeat
-from mnemolog.domain.values.outcomes import Rejected
+from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.records import CommandRecord, OutcomeRecord, Transaction
 from mnemolog.version import read_version
 
@@ -165,7 +165,8 @@ class Metrics:
         """Count the results of a batch."""
         self.transactions.observe(seconds)
         self.facts.inc(len(transaction.facts))
-        self.dead_letters.inc(len(transaction.dead_letters))
+        # A refusal by a legal hold is no fault, and must not raise the alert.
+        self.dead_letters.inc(sum(not letter.reason.startswith(Reason.HELD) for letter in transaction.dead_letters))
         tally = Tally[tuple[str, str]]()
         reasons = Tally[tuple[str, str]]()
         for kind, outcome in list_decisions(taken, transaction):

@@ -45,7 +45,7 @@ class Reapplied:
     """How many things a list has changed in a log. `warnings` say what an operator still has to do."""
 
     foreign: bool = False
-    """The list is of another log, and was forced."""
+    """The list does not fit this log, and was forced."""
     erased: int = 0
     released: int = 0
     held: int = 0
@@ -71,13 +71,11 @@ async def apply(
     what was erased before it. The names of held people are looked up first, since the facts that have them may go.
     """
     returned = await find_returned(here.log, here.partitions, erasures, on_progress)
-    foreign = returned.is_foreign(erasures)
-    if foreign and not force:
-        message = (
-            "the list of erasures is of another log, so it would not keep erased data from coming back. Take the list"
-            " of the log that this one was copied from (--force applies it nevertheless)"
-        )
+    mismatch = returned.find_mismatch(erasures)
+    if mismatch and not force:
+        message = f"{mismatch} (--force applies it nevertheless)"
         raise ForeignList(message)
+    foreign = mismatch is not None
     work = _Application(here, CommandBus(propose, secrets.token_bytes), store, erasures, on_progress)
     work.result.foreign = foreign
     names = await find_people(here.log, here.partitions, erasures, on_progress)

@@ -85,6 +85,8 @@ class RetentionLoop:
             await asyncio.sleep(self._pause)
 
     async def _look(self) -> None:
+        if self._people is not None:
+            await self._people.spread_holds()
         self._log_report("timers", await self._run_and_count("timers", self._retention.tick(self._clock())))
         now = self._clock()
         if self._people is not None:
@@ -94,8 +96,6 @@ class RetentionLoop:
         if done is None:  # after the first start, wait for the next night
             self._done.write(night)
         elif night > done or done > now:  # `done > now`: the clock was wrong, and must not delay the next sweep
-            if self._people is not None:
-                await self._people.extend_holds()
             report = await self._run_and_count("sweep", self._retention.sweep(night))
             self._log_report("sweep", report)
             self._nights.add(night, now, report)

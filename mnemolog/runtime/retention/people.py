@@ -1,4 +1,4 @@
-"""What the retention worker does for people: it finishes interrupted erasures, and extends holds to new data."""
+"""What the retention worker does for people: it finishes interrupted erasures, and completes older holds."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from mnemolog.service.person_erasure import ErasablePeople
 
 _HEAD_START = 10 * SECOND
 """How long an erasure is left to the call that began it. Both at once would only send commands twice."""
-_HOLDS_EVERY = 600 * SECOND
 _PROBE_EVERY = 60 * SECOND
 
 
@@ -21,21 +20,18 @@ class PeopleUpkeep:
 
     def __init__(self, propose: Propose, store: Store, partitions: int = 1, inbox: Inbox | None = None) -> None:
         self._people = ErasablePeople(CommandBus(propose, secrets.token_bytes), store, partitions, inbox)
-        self._extended = self._probed = 0
+        self._probed = 0
 
     async def step(self, now: int) -> None:
         """Do what is due."""
         if probe := abs(now - self._probed) > _PROBE_EVERY:
             self._probed = now
         await self._people.resume(before=now - _HEAD_START, probe=probe)
-        if abs(now - self._extended) > _HOLDS_EVERY:
-            await self.extend_holds()
-            self._extended = now
 
     async def resume_erasures(self) -> None:
         """Go on with all open erasures now."""
         await self._people.resume()
 
-    async def extend_holds(self) -> None:
-        """Hold new data of people under a hold. This precedes each sweep, so that it deletes nothing of theirs."""
-        await self._people.holds.extend()
+    async def spread_holds(self) -> None:
+        """Bring holds to the partitions that lack them, as after an upgrade or a move to more partitions."""
+        await self._people.holds.spread()

@@ -226,20 +226,16 @@ def said(old: dict[str, Any]) -> dict[str, Any]:
 
 
 def test_a_hold_outlives_every_deletion_until_it_is_released(town: Town) -> None:
-    """Whoever wants to erase her is told why not; what comes later is held with the next look."""
+    """Whoever wants to erase her is told why not; what comes later is held at once."""
     server = served(town)
     held = server.sap("PUT", "/people/ann/hold", json={"reason": "case 17"})
     assert held.json()["hold"]["reason"] == "case 17"
     refused = server.sap("DELETE", "/people/ann")
     assert refused.status_code == 409
     assert "legal hold" in refused.text
-    line = served_people(town)
-    town.say(late := add_memory("later", agent="newcomer"))
-    town.project()
-    asyncio.run(line.holds.extend())
+    town.say(add_memory("later", agent="newcomer"))
     assert town.ask(erase_owner(agent="newcomer")).reason == "held"
     assert town.ask(erase_owner(agent="cook")).reason == "held"
-    assert late.target.agent == "newcomer"
     assert server.sap("DELETE", "/people/ann/hold").status_code == 204
     assert server.sap("DELETE", "/people/ann/hold").status_code == 404
     assert server.sap("GET", "/people/ann").json()["hold"] is None

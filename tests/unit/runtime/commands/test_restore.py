@@ -219,6 +219,28 @@ def test_guarantee_7_a_write_that_waited_during_the_backup_does_not_come_back(ru
     assert not find_files(Path("restored"), b"asthma")
 
 
+def test_a_list_that_lacks_an_erasure_of_its_own_log_is_refused_with_advice_that_works(run: Run, data: Path) -> None:
+    """A copy from before the erasure stands for a repaired folder that has lost its record."""
+    with Memory(data) as memory:
+        memory.add("Ann likes tea.", user="ann")
+        erased, later = (memory.add(f"Bob has {illness}.", user="bob") for illness in ("asthma", "gout"))
+    shutil.copytree(data, "repaired")
+    with Memory(data) as memory:
+        memory.delete(erased.id)
+    assert run("backup", "backup").code == 0
+    with Memory("repaired") as memory:
+        memory.delete(later.id)
+    assert run("erasures", "list", "list", where=Path("repaired")).code == 0
+    refusal = run("restore", "backup", "--erasures", "list", where=Path("restored")).err
+    assert "is of this log, but lacks" in refusal
+    assert "another log" not in refusal
+    shutil.copyfile("backup/erasures.jsonl", "list")
+    assert run("erasures", "list", "list", where=Path("repaired")).code == 0
+    assert run("restore", "backup", "--erasures", "list", where=Path("restored")).code == 0
+    with Memory("restored") as memory:
+        assert (len(memory.list(user="ann")), len(memory.list(user="bob"))) == (1, 0)
+
+
 def test_guarantee_7_the_list_of_another_log_is_neither_applied_nor_written_over(run: Run, data: Path) -> None:
     """Not even when the backup holds no erasure, and the other log is the empty one that took a lost folder's place."""
     with Memory(data) as memory:

@@ -18,7 +18,7 @@ from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.ids import make_id
+from mnemolog.domain.values.ids import make_id, slot_of
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
@@ -103,6 +103,26 @@ def story(tmp_path: Path) -> Iterator[Story]:
         made = Story(tmp_path, model)
         yield made
         made.core.stop()
+
+
+def test_a_held_session_stays_due_and_its_memories_are_written_once(story: Story) -> None:
+    """Completing it would hide it. The model is not asked again, and the release lets it go."""
+
+    async def run() -> None:
+        hold = await story.say(wishes.hold_person("p1", slot_of("acme")))
+        space, _ = await story.session(agentId="planner")
+        story.model.says = FACTS
+        assert await story.worker.learn_due([0]) == 0
+        assert (await story.due(space), len(await story.texts())) == (1, 2)
+        rows = await story.queries.memories("acme", Filter(), 0, None)
+        await story.say(wishes.close_person(hold))
+        for tries in story.worker._tries.values():
+            tries.backoff = type(tries.backoff)()
+        assert await story.worker.learn_due([0]) == 1
+        assert await story.queries.memories("acme", Filter(), 0, None) == rows
+        assert (await story.due(space), len(story.model.asked)) == (0, 1)
+
+    asyncio.run(run())
 
 
 def test_what_a_model_finds_is_kept_with_the_events_that_it_comes_from(story: Story) -> None:
