@@ -8,7 +8,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 
@@ -45,7 +44,7 @@ from mnemolog.domain.values.streams import own_id, stream, tenant_of
 
 _SESSIONS = 10_000
 """The most sessions of a space that `refusal` searches for participants. Stored decisions depend on this number."""
-_ALL_ROWS = sys.maxsize
+_ALL_ROWS = 1 << 62
 
 
 class Deletes(Enum):
