@@ -11,6 +11,12 @@ from typing import Any, NamedTuple
 
 PROGRESS = "application/x-ndjson"
 EVENTS = "text/event-stream"
+USER_HEADER = "mnemolog-user"
+"""Narrows a request to the person whom it names, percent-encoded."""
+USER_PREFIX = "/for-user"
+"""Goes before the path of a narrowed request. A server that would ignore the header has no such path."""
+USER_ARGUMENT = "for_user"
+"""Narrows a call on a folder, which has no headers."""
 
 
 class Route(NamedTuple):
@@ -233,6 +239,14 @@ ROUTES: Mapping[str, Route] = {
     ),
     "conversations.get_message": Route(
         "GET", "/messages/{id}", "conversations_read_message", "Show a message", errors=(404,)
+    ),
+    "conversations.delete_message_in": Route(
+        "DELETE",
+        "/messages/{id}",
+        "conversations_delete_message",
+        "Erase a message of the named `conversation`, and what was learned from it",
+        status=204,
+        errors=(404, 409),
     ),
     "answers.given": Route(
         "GET",

@@ -22,7 +22,7 @@ MnemologError
 
 from __future__ import annotations
 
-from mnemolog.client.asynchronous import AsyncConversation, AsyncMemory
+from mnemolog.client.asynchronous import AsyncConversation, AsyncMemory, AsyncUserMemory
 from mnemolog.client.corrections import (
     AsyncErasurePlan,
     AsyncUndoPlan,
@@ -58,7 +58,7 @@ from mnemolog.client.models import (
 from mnemolog.client.person_import import Imported
 from mnemolog.client.recall import Context, ContextItem, GivenItem, GivenItems, MessageHit, MessageHits
 from mnemolog.client.retention import RetentionPolicy, RetentionPreview
-from mnemolog.client.synchronous import Conversation, Memory
+from mnemolog.client.synchronous import Conversation, Memory, UserMemory
 from mnemolog.client.turns import AsyncTurn, BegunTurn, Turn
 from mnemolog.domain.values.errors import Corrupt, FolderInUse, MnemologError, Unavailable
 
@@ -68,6 +68,7 @@ __all__ = [
     "AsyncMemory",
     "AsyncTurn",
     "AsyncUndoPlan",
+    "AsyncUserMemory",
     "BegunTurn",
     "Conflict",
     "Context",
@@ -112,5 +113,6 @@ __all__ = [
     "UndoConflict",
     "UndoPlan",
     "Undone",
+    "UserMemory",
     "Version",
 ]

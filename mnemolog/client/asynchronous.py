@@ -16,7 +16,7 @@ from typing import Any, Literal, Self, TypeVar
 
 from mnemolog.client import corrections, learning, person_import, personal_data, recall, requests, turns
 from mnemolog.client.corrections import AsyncApplier, AsyncErasurePlan, AsyncUndoPlan
-from mnemolog.client.errors import TooLarge
+from mnemolog.client.errors import NotAllowed, NotFound, TooLarge, UnknownRoute
 from mnemolog.client.indexing import PAUSE_SECONDS, IndexWait, OnIndexed
 from mnemolog.client.learning import Learned, LearningEstimate, Origin
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Message, Page, Person, Version
@@ -83,6 +83,13 @@ class AsyncMemory:
         self._transport = open_transport(where, token, verify, options)
         self._patience = patience
         self._answered = False
+
+    def for_user(self, user: Name) -> AsyncUserMemory:
+        """Return a view of this client that reaches only one person's data. Its calls need no `user`.
+
+        A view is cheap, so make one for each request. Raises Invalid if `user` is None or blank.
+        """
+        return AsyncUserMemory(self, user)
 
     # ---- memories ----------------------------------------------------------------------------------------------------
 
@@ -322,6 +329,7 @@ class AsyncMemory:
         Raises Invalid or NotAllowed.
         """
         among = {"writer": writer, "conversation": conversation, "since": since, "until": until, "of": of}
+        user = self._name_user(user)  # A pickled plan may be applied by a client that reaches everybody.
         preview = corrections.preview_undo(user=user, agent=agent, keep_answers=keep_answers or None, **among)
         plan = await self.send(preview)
         return AsyncUndoPlan(**vars(plan), apply=AsyncApplier(corrections.apply_undo(preview, plan), self))
@@ -395,7 +403,11 @@ class AsyncMemory:
         if receipt:
             await self.send(personal_data.check_right_to_receipts())
         forgotten = await self.send(requests.forget(user, idempotency_key))
-        if not (receipt and forgotten.done and forgotten.id):
+        return await self._add_receipt(forgotten) if receipt else forgotten
+
+    async def _add_receipt(self, forgotten: Forgotten) -> Forgotten:
+        """Wait for the end of an erasure, and return its result with the receipt, if that comes in time."""
+        if not (forgotten.done and forgotten.id):
             return forgotten
         deadline = time.monotonic() + self._patience
         while await self.send(personal_data.is_erasure_open(forgotten.id)):
@@ -567,6 +579,10 @@ class AsyncMemory:
         """Close it."""
         await self.close()
 
+    def _name_user(self, user: Name | None) -> Name | None:
+        """Return the person whom a call with this argument is about, as far as the client knows."""
+        return user
+
     async def _read_all_pages(self, request: Callable[[str | None], ClientRequest[Page[T]]]) -> builtins.list[T]:
         """Return the entries of all pages. `request` takes the `next` of the page before, None for the first."""
         page = await self.send(request(None))
@@ -605,9 +621,72 @@ class AsyncMemory:
 
 def borrow_memory(memory: Memory) -> AsyncMemory:
     """Return coroutines for an open `Memory`. Both use one transport, so closing either closes both."""
+    if (viewed := vars(memory).get("_viewed")) is not None:  # A person's view must stay one.
+        return borrow_memory(viewed).for_user(vars(memory)["_user"])
     borrowed = AsyncMemory.__new__(AsyncMemory)
     vars(borrowed).update({name: vars(memory)[name] for name in ("_transport", "_patience", "_answered")})
     return borrowed
+
+
+class AsyncUserMemory(AsyncMemory):
+    """One person's view of a client, from `for_user`. It has the client's methods, and they need no `user`.
+
+    Other people's ids seem not to exist. A call that names another person raises NotAllowed, and so do `receipt`,
+    `set_retention` and `preview_retention`. Each person has idempotency keys of their own.
+    """
+
+    def __init__(self, memory: AsyncMemory, user: Name) -> None:
+        """Use `AsyncMemory.for_user` to get one."""
+        self._user = requests.format_name("user", user)
+        self._viewed = memory
+        self._patience = memory._patience  # noqa: SLF001 -- a part of it
+
+    @property
+    def user(self) -> str:
+        """The person's name."""
+        return self._user
+
+    def for_user(self, user: Name) -> Self:
+        """Return this view. Raises NotAllowed if `user` is another person."""
+        self._name_user(requests.format_name("user", user))
+        return self
+
+    async def export(self, *, user: Name | None = None) -> dict[str, Any]:
+        """Return all data about the person, as a dict for `json.dump`. If there is none, its lists are empty."""
+        try:
+            return await super().export(user=self._name_user(user))
+        except NotFound:
+            return personal_data.make_empty_export(self._user)
+
+    async def forget(
+        self, *, user: Name | None = None, idempotency_key: str | None = None, receipt: bool = False
+    ) -> Forgotten:
+        """Erase all data about the person, as the client's `forget` does. The result names no other people.
+
+        If nothing is stored, the result's `id` is None, and there is no receipt. Raises Conflict if the person is under
+        a legal hold, and NotAllowed with a person's own token.
+        """
+        request = requests.forget(self._name_user(user), idempotency_key)
+        if receipt:
+            await self._viewed.send(personal_data.check_right_to_receipts())
+        try:
+            forgotten = await self.send(request)
+        except NotFound:
+            return personal_data.NOTHING_FORGOTTEN
+        return await self._viewed._add_receipt(forgotten) if receipt else forgotten  # noqa: SLF001 -- a part of it
+
+    async def close(self) -> None:
+        """Do nothing. The client stays open, and its views end with it."""
+
+    async def send(self, request: ClientRequest[T]) -> T:
+        """Send a request through the client, and have the service keep it to the person."""
+        return await self._viewed.send(replace(request, for_user=self._user))
+
+    def _name_user(self, user: Name | None) -> str:
+        if user is not None and requests.format_name("user", user) != self._user:
+            message = "this view is for one person, and the call names another; use the client's `for_user`"
+            raise NotAllowed(message)
+        return self._user
 
 
 class AsyncConversation:
@@ -778,5 +857,12 @@ class AsyncConversation:
         await self._send(requests.end(self.name, self._whose))
 
     async def delete_message(self, id: Name) -> None:  # noqa: A002
-        """Erase a message by its id, together with the memories that were learned from it. Raises NotFound."""
-        await self._send(requests.delete_message(id))
+        """Erase a message of this conversation, together with the memories that were learned from it.
+
+        Raises NotFound, also for a message of another conversation.
+        """
+        try:
+            await self._send(requests.delete_message_in(self.name, self._whose, id))
+        except UnknownRoute:  # An older server takes any id. Messages never move, so a check beforehand is enough.
+            await self._send(requests.require_same_conversation(id, await self.messages(last=1)))
+            await self._send(requests.delete_message(id))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.errors import MnemologError, Unavailable
 
 
 class Invalid(MnemologError, ValueError):
@@ -19,6 +19,10 @@ class NotAllowed(MnemologError):
 
 class NotFound(MnemologError, LookupError):
     """Nothing with this id or name exists, or the credential may not see it."""
+
+
+class UnknownRoute(Unavailable):
+    """The server lacks the route of a call: it is older than this client, or its address is wrong."""
 
 
 class Conflict(MnemologError):

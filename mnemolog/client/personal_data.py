@@ -6,10 +6,12 @@ import logging
 from urllib.parse import quote
 
 from mnemolog.client import models
-from mnemolog.client.models import Json
+from mnemolog.client.models import Forgotten, Json
 from mnemolog.client.requests import ClientRequest, Name, format_name, make_request
 
 POLL_SECONDS = 0.1
+NOTHING_FORGOTTEN = Forgotten(None, agents=0, spaces=0, sessions=0, events=0, credentials=0)
+_EXPORTED_LISTS = ("memories", "messages", "spaces", "sessions", "credentials", "searches")
 
 
 def export(user: Name) -> ClientRequest[Json]:
@@ -17,6 +19,11 @@ def export(user: Name) -> ClientRequest[Json]:
     arguments = {"user": format_name("user", user)}
     path = f"/people/{quote(arguments['user'], safe='')}/export"
     return ClientRequest("GET", path, _parse_export, operation="people.export", arguments=arguments)
+
+
+def make_empty_export(user: str) -> Json:
+    """Return the export of a person about whom nothing is stored."""
+    return {"user": user, **{name: [] for name in _EXPORTED_LISTS}}
 
 
 def check_right_to_receipts() -> ClientRequest[None]:

@@ -17,9 +17,9 @@ from numbers import Integral
 from typing import Any, Generic, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode
 
-from mnemolog.api import ROUTES
+from mnemolog.api import ROUTES, USER_ARGUMENT, USER_HEADER, USER_PREFIX
 from mnemolog.client import models
-from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound, TooLarge
+from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound, TooLarge, UnknownRoute
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Json, Message, Page, Person, Version
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.domain.values.rules import COMMAND_LIMIT
@@ -31,6 +31,7 @@ Whose = Mapping[str, Name | None]
 """A user and an agent; a person's token needs no user."""
 _FIRST_FAILING_STATUS = 300
 _AGAIN = frozenset({429, 502, 503, 504})
+_NO_ROUTE = frozenset({HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED})
 _REFUSALS: Mapping[int, type[MnemologError]] = {401: NotAllowed, 403: NotAllowed, 404: NotFound, 409: Conflict}
 _SERVER_ERROR = 500
 _FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.05, 2.0
@@ -86,17 +87,21 @@ class ClientRequest(Generic[T]):
     arguments: Json = field(default_factory=dict)
     timeout: float | None = None
     """Seconds to wait for a server's answer, if it may take longer than usual."""
+    for_user: str | None = None
+    """The person to whom the service keeps this call."""
 
     @property
     def encoded_arguments(self) -> bytes:
         """The arguments as JSON. Raises Invalid if JSON does not support a value."""
-        return _encode_json(self.arguments)
+        narrowing = {} if self.for_user is None else {USER_ARGUMENT: self.for_user}
+        return _encode_json({**self.arguments, **narrowing})
 
     @property
     def target(self) -> str:
         """The path with its query, percent-encoded."""
         given = {name: value for name, value in self.query.items() if value is not None}
-        return f"{self.path}?{urlencode(given)}" if given else self.path
+        path = self.path if self.for_user is None else USER_PREFIX + self.path
+        return f"{path}?{urlencode(given)}" if given else path
 
     @property
     def content(self) -> bytes:
@@ -106,8 +111,10 @@ class ClientRequest(Generic[T]):
     @property
     def headers(self) -> dict[str, str]:
         """The headers of the request."""
-        told = {"content-type": "application/json"} if self.body is not None else {}
-        return told if self.method == "GET" else {**told, "idempotency-key": self.key}
+        headers = {"content-type": "application/json"} if self.body is not None else {}
+        if self.for_user is not None:
+            headers[USER_HEADER] = quote(self.for_user, safe="")
+        return headers if self.method == "GET" else {**headers, "idempotency-key": self.key}
 
     def result(self, answer: HttpAnswer) -> T:
         """Return the result in a response. Raises the error for a refusal."""
@@ -118,9 +125,12 @@ class ClientRequest(Generic[T]):
                 message = f"this is no answer of a mnemolog server ({error!r}); check its address"
                 raise Unavailable(message) from error
         problem = _parse_problem(answer.body)
-        if answer.status == HTTPStatus.NOT_FOUND and not _is_missing_data(problem):
-            message = f"{answer.server} answers 404 for the route itself: check its address, proxies and version"
-            raise Unavailable(message)
+        if answer.status in _NO_ROUTE and not _is_missing_data(problem):
+            advice = "check its address, proxies and version"
+            if self.for_user is not None:
+                advice += "; `for_user` needs a server that is newer than 0.2.0"
+            message = f"{answer.server} answers {answer.status} for the route itself: {advice}"
+            raise UnknownRoute(message)
         raise _make_error(answer.status, problem)
 
 
@@ -406,8 +416,29 @@ def end(name: Name, whose: Whose) -> ClientRequest[None]:
     return make_request("conversations.delete", models.nothing, name=name, **whose)
 
 
+def delete_message_in(name: Name, whose: Whose, identifier: Name) -> ClientRequest[None]:
+    """Erase a message of a conversation. Servers up to 0.2.0 lack the route."""
+    return make_request("conversations.delete_message_in", models.nothing, id=identifier, conversation=name, **whose)
+
+
+def require_same_conversation(identifier: Name, others: Sequence[Message]) -> ClientRequest[None]:
+    """Raise NotFound unless a message is in the conversation of `others`. Only for servers, of any version."""
+
+    def compare(body: Json) -> None:
+        conversations = {(other.user, other.agent, other.conversation) for other in others}
+        if (body["invokerID"], body["agentID"], body["messageGroup"]) not in conversations:
+            message = "there is no message with this id"
+            raise NotFound(message)
+
+    return ClientRequest("GET", _format_sap_path(identifier), compare)
+
+
 def delete_message(identifier: Name) -> ClientRequest[None]:
-    """Erase a message. Servers of all versions do that at SAP's route."""
+    """Erase a message of any conversation. Servers of all versions do that at SAP's route."""
     arguments = {"id": format_name("id", identifier)}
-    path = f"/v1/messages({quote(arguments['id'], safe='')})"
+    path = _format_sap_path(identifier)
     return ClientRequest("DELETE", path, models.nothing, operation="conversations.delete_message", arguments=arguments)
+
+
+def _format_sap_path(message_id: Name) -> str:
+    return f"/v1/messages({quote(format_name('id', message_id), safe='')})"

@@ -37,6 +37,7 @@ from mnemolog.gateway.console.auth import API, ConsoleAuth
 from mnemolog.gateway.datarobot.routes import DATAROBOT
 from mnemolog.gateway.mcp.route import MCP
 from mnemolog.gateway.middleware import ROUTE, NormalizePath
+from mnemolog.gateway.narrowing import narrow_to_user
 from mnemolog.gateway.native.commands import COMMANDS
 from mnemolog.gateway.native.erasures import FORGETTING
 from mnemolog.gateway.native.people import PEOPLE
@@ -240,13 +241,14 @@ class _Endpoint:
         headers = dict(self._always)
         try:
             principal = await self._identify_caller(gateway, request, operation.entrance)
+            context = Context(principal, request.headers.get(IDEMPOTENCY), request.headers.get("traceparent", ""), 0)
             if operation.entrance != "open":
                 gateway.services.logins.record_use(principal.tenant, principal.actor)
                 gateway.limits.count(principal.tenant, gateway.clock())
-                principal.require_right(*operation.rights)
+                narrow_to_user(context, request)
+                context.principal.require_right(*operation.rights)
                 if request.scope["query_string"]:
                     refuse_near_misses(operation, parsing.query(request))
-            context = Context(principal, request.headers.get(IDEMPOTENCY), request.headers.get("traceparent", ""), 0)
             call = Call(gateway, request, context, headers)
             if operation.method == "DELETE" and not speaks_native(path):  # native routes read their own bodies
                 refuse_trial(await parsing.parse_stray_body(call), (), "body")

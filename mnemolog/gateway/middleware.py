@@ -12,6 +12,7 @@ from typing import Protocol
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from mnemolog.gateway.narrowing import remove_user_prefix
 from mnemolog.gateway.responses import Problem, render_error
 from mnemolog.service.errors import Failure
 
@@ -98,13 +99,14 @@ class NormalizePath:
         self.app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Pass a request on with a path that begins with exactly one slash."""
+        """Pass a request on with the path of its route, which begins with exactly one slash."""
         if scope["type"] == "http":
             path: str = scope["path"]
             for scheme in ("http://", "https://"):
                 if path.lower().startswith(scheme):
                     path = path[len(scheme) :].partition("/")[2]
             scope["path"] = "/" + path.lstrip("/")
+            remove_user_prefix(scope)
         await self.app(scope, receive, send)
 
 

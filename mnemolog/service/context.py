@@ -6,12 +6,13 @@ A person's data can be reached with this person's credentials and by programs. F
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from mnemolog.domain.aggregates.access import Right
 from mnemolog.domain.aggregates.message import OwnLearner
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.records import Position
+from mnemolog.domain.values.schema import NAME_LIMIT
 from mnemolog.service.errors import Failure, ServiceError, invalid_argument, not_found_error
 
 OPERATOR = "operator/cli"
@@ -40,6 +41,8 @@ class Principal:
     opens_as: str = ""
     inspecting: bool = False
     """Somebody uses the console, perhaps with an agent's credential: their searches are not the agent's."""
+    narrowed: bool = False
+    """The call has asked to be kept to `user`, whatever else its credential may do."""
 
     @property
     def speaker(self) -> str:
@@ -50,11 +53,21 @@ class Principal:
         """Return whether this principal can see the data of a person."""
         return user == self.user if self.user is not None else "program" in self.rights
 
+    def narrow(self, user: str) -> Principal:
+        """Return this principal with no more reach than a token of `user` has. Raises ServiceError for another's.
+
+        A program keeps its right, which now covers only this person, so that it can still erase them.
+        """
+        self.resolve_user(user)
+        return replace(self, user=user, rights=self.rights & {"person", "program"}, narrowed=True)
+
     def require_right(self, *rights: Right) -> None:
         """Raise ServiceError unless this principal has one of `rights`, or none is given."""
         if rights and self.rights.isdisjoint(rights):
             needed = " or ".join(f"`{right}` ({_RIGHT_MEANS[right]})" for right in rights)
             detail = f"this credential lacks the right {needed}; use one that was made with it"
+            if self.narrowed:
+                detail = f"this needs the right {needed}, which this call for one person does not have"
             raise ServiceError(Failure.FORBIDDEN, detail)
 
     def require_operator(self) -> None:
@@ -76,6 +89,8 @@ class Principal:
             return self.user
         if self.user is not None and user != self.user:
             detail = "this credential is one user's, and works for nobody else; name that user, or use a program's"
+            if self.narrowed:
+                detail = "this call is for one person, and names another; leave the user out"
             raise ServiceError(Failure.FORBIDDEN, detail)
         return user
 
@@ -114,3 +129,13 @@ class Context:
     def tenant(self) -> str:
         """The caller's tenant."""
         return self.principal.tenant
+
+    def narrow(self, user: object) -> None:
+        """Keep this call to one person. Raises ServiceError if `user` is no name, or beyond the credential."""
+        if not isinstance(user, str) or not user.strip() or len(user) > NAME_LIMIT:
+            detail = f"a call for one person needs a name that is not blank and has at most {NAME_LIMIT} characters"
+            raise invalid_argument(detail)
+        self.principal = self.principal.narrow(user)
+        # Each person has keys of their own, as with tokens. A blank key stays blank, so that it is refused.
+        if self.idempotency_key and self.idempotency_key.strip():
+            self.idempotency_key = f"{len(user)}\n{user}\n{self.idempotency_key}"

@@ -101,6 +101,14 @@ class MessageId(RequestModel):
     id: str
 
 
+class MessageInConversation(MessageId):
+    """A message by its id, and the conversation that it must be part of."""
+
+    conversation: Annotated[Identifier, Field(description="the name of the message's conversation; required")]
+    user: User = None
+    agent: Agent = DEFAULT_AGENT
+
+
 class ConversationQuery(RequestModel):
     """Whose conversations to list."""
 

@@ -20,6 +20,7 @@ from mnemolog.service.conversation_models import (
     ConversationSummary,
     Message,
     MessageId,
+    MessageInConversation,
     MessagePage,
     MessageQuery,
     NewMessages,
@@ -124,6 +125,15 @@ class Conversations(UseCases):
         """Erase one message."""
         target = message.MessageTarget(message=normalize_id(request.id, _MESSAGE))
         await delete_owned(self.ports, ctx, _MESSAGE, target.message, message.DeleteMessage(target=target))
+
+    @use_case(erases=True)
+    async def delete_message_in(self, ctx: Context, request: MessageInConversation) -> None:
+        """Erase one message of a conversation. That of any other conversation seems not to exist."""
+        ctx.principal = ctx.principal.narrow(ctx.principal.require_user(request.user))
+        row = await self.ports.queries.message(ctx.tenant, normalize_id(request.id, _MESSAGE))
+        if row is not None and (row["agent"], row["group"]) != (request.agent, request.conversation):
+            raise not_found_error(_MESSAGE)
+        await self.delete_message(ctx, request)
 
     # ---- in terms of commands and rows, which SAP's format maps by itself --------------------------------------------
 

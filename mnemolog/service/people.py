@@ -115,7 +115,7 @@ class People(UseCases):
             memories=memories,
             messages=len(records.rows) - memories,
             spoke_in=spoke_in,
-            held=name_holders(held, records),
+            held=[*filter(ctx.principal.sees, name_holders(held, records))],
             left=ErasureCounts(**kept.count()) if kept else None,
             similar=similar,
         )
@@ -135,12 +135,13 @@ class People(UseCases):
         progress = await people.finish(ctx, user, identifier, extent)
         similar, compared = await self._find_similar(ctx, user, _COMPARED)
         spoke_in = await self._find_speech(ctx, user)
+        holders = name_holders(await people.holds.find_records(ctx.tenant), progress.left) if progress.left else []
         return PersonErased(
             id=identifier,
             erased=ErasureCounts(**progress.counts),
             done=not (progress.left or progress.waits_for_inbox),
             left=LeftCounts(**progress.left.count(), conversations=len(spoke_in)),
-            held=name_holders(await people.holds.find_records(ctx.tenant), progress.left) if progress.left else [],
+            held=[*filter(ctx.principal.sees, holders)],
             spoke_in=spoke_in,
             similar=similar,
             compared=compared,

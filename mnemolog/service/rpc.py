@@ -6,6 +6,7 @@ import logging
 import traceback
 from typing import NamedTuple
 
+from mnemolog.api import USER_ARGUMENT
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.errors import Damaged, Edited, Unavailable
 from mnemolog.domain.values.outcomes import Reason
@@ -35,7 +36,10 @@ async def answer_call(services: Services, ctx: Context, operation: str, argument
         error = ServiceError(Reason.TOO_LARGE, f"the call is longer than {COMMAND_LIMIT} bytes; send less at once")
     else:
         try:
-            return Reply(200, dump_result(await services.call(ctx, operation, parse_json_object(arguments))))
+            fields = parse_json_object(arguments)
+            if USER_ARGUMENT in fields:
+                ctx.narrow(fields.pop(USER_ARGUMENT))
+            return Reply(200, dump_result(await services.call(ctx, operation, fields)))
         except Exception as cause:  # noqa: BLE001 -- the caller gets an answer in any case
             error = explain_error(cause, operation, ctx.command_id)
     problem = error.to_problem()

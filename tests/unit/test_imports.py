@@ -57,6 +57,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     ),
     "mnemolog.extraction": ("mnemolog.domain", "mnemolog.extraction", "mnemolog.projections.words"),
     "mnemolog.service": (
+        "mnemolog.api",
         "mnemolog.domain",
         "mnemolog.extraction",
         "mnemolog.service",

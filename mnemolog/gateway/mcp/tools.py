@@ -82,6 +82,8 @@ class Connection:
 
     async def require_own(self, identifier: str) -> None:
         """Raise ToolError if a memory does not belong to this caller."""
+        if self.user is None:  # Only a person's token may name nobody. This read refuses a program's.
+            await self.send(requests.messages(self.agent, self.owner, last=1))
         if identifier.strip():
             entry = await self.send(requests.get(identifier))
             if entry.agent == self.agent and self.user in {None, entry.user}:

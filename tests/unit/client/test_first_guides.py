@@ -43,9 +43,14 @@ def test_the_web_application_recalls_repeats_and_forgets(monkeypatch):
             assert recalled == [False, True, False]
             assert [message["role"] for message in client.get(path).json()] == ["user", "assistant"]
             assert client.get("/chats/monday", headers={"X-User": "bob"}).json() == []
+            message = f"{path}/messages/{client.get(path).json()[-1]['id']}"
+            assert [client.delete(message, headers={"X-User": name}).status_code for name in ("bob", "ann")] == [
+                404,
+                204,
+            ]
             client.post(path, json={"question": "Hello"}, headers={"X-User": "joanna"})
             assert [text in client.get("/me").text for text in ("called Mia", "joanna")] == [True, False]
-            assert [client.delete("/me").status_code for _ in "ab"] == [204, 404]
+            assert [client.delete("/me").status_code for _ in "ab"] == [204, 204]
             assert "joanna" not in client.get("/me").text + client.delete("/me").text
             client.portal.call(names["memory"].close)
             client.portal.call(names["model"].close)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, Unavailable
+from mnemolog.client import AsyncMemory, AsyncUserMemory, Conflict, Invalid, Memory, Unavailable, UserMemory
 from mnemolog.client.asynchronous import AsyncConversation
 from mnemolog.client.synchronous import Conversation
 from mnemolog.files import FileLock
@@ -236,7 +236,9 @@ def test_the_import_is_light() -> None:
     assert program(text).stdout.strip() == "[]"
 
 
-@pytest.mark.parametrize(("one", "other"), [(Memory, AsyncMemory), (Conversation, AsyncConversation)])
+@pytest.mark.parametrize(
+    ("one", "other"), [(Memory, AsyncMemory), (UserMemory, AsyncUserMemory), (Conversation, AsyncConversation)]
+)
 def test_both_clients_are_the_same(one: type, other: type) -> None:
     """Method by method, argument by argument, sentence by sentence."""
 

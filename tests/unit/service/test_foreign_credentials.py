@@ -1,4 +1,4 @@
-"""Every route, tried on Ann's data with Bob's credential and with one that has all rights in another tenant.
+"""Every route, tried on Ann's data as Bob, as a program that acts for Bob, and with all rights in another tenant.
 
 A new route needs a row in `ROUTES`, under its operation id. `{memory}` and the like stand for the ids of `make_data`.
 """
@@ -67,6 +67,7 @@ ROUTES = {
     "conversations_search": Row(403, 200, ANN | {"query": "treasure"}),
     "conversations_context": Row(403, 200, ANN | {"query": "treasure"}),
     "conversations_read_message": Row(404, 404, id="{message}"),
+    "conversations_delete_message": Row(404, 404, query="conversation=chat&user={caller}", id="{message}"),
     "conversations_index": Row(403, 200, ANN),
     "conversations_given": Row(404, 404, id="{message}"),
     "people_list": Row(200, 200),
@@ -183,7 +184,15 @@ def test_guarantee_8_a_foreign_credential_neither_sees_nor_changes_a_persons_dat
         return [expect(program("GET", path)) for path in ("/people/ann/export", "/v1/admin/retentionConfig")]
 
     before = read_everything()
-    foreigners = [(app.connect(tenant, "bob"), "bob", row.person), (app.connect(f"{tenant}x"), "ann", row.tenant)]
+
+    def send_for_bob(method, url, body, **headers):
+        return program(method, f"/for-user{url}", body, **headers, **{"mnemolog-user": "bob"})
+
+    foreigners = [
+        (app.connect(tenant, "bob"), "bob", row.person),
+        (send_for_bob, "bob", 404 if name in {"people_preview", "people_erase"} else row.person),
+        (app.connect(f"{tenant}x"), "ann", row.tenant),
+    ]
     for send, caller, status in foreigners:
         response = try_route(send, caller)
         assert response.status_code == status, response.text
@@ -193,3 +202,14 @@ def test_guarantee_8_a_foreign_credential_neither_sees_nor_changes_a_persons_dat
     # The refusals prove something only if the same request works for those who may send it.
     response = try_route(program, "ann")
     assert response.status_code == row.own if row.own else response.is_success, response.text
+
+
+def test_a_request_for_one_person_fails_without_a_valid_name(app):
+    program = app.connect(uuid.uuid4().hex)
+    expect(program("POST", "/memories", ANN | {"text": SECRET}))
+    assert program("GET", "/for-user/memories").status_code == 400
+    for path in ("/for-user/memories", "/memories"):
+        for name in ("", "%20", "%FF", "x" * 10_000):
+            assert program("GET", path, **{"mnemolog-user": name}).status_code == 400
+        pages = [expect(program("GET", path, **{"mnemolog-user": name})) for name in ("%61nn", "bob")]
+        assert [len(page["items"]) for page in pages] == [1, 0]

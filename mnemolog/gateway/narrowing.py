@@ -1,0 +1,40 @@
+"""Keep a request to one person, on any route: `/for-user/memories` with the header `Mnemolog-User: ann`.
+
+The header alone does that too. The prefix makes the request fail where the header would be lost: on an older server,
+or behind a proxy that drops it. The name is not part of the path, because proxies decode slashes and dots there.
+"""
+
+from __future__ import annotations
+
+from urllib.parse import unquote_to_bytes
+
+from starlette.requests import Request
+from starlette.types import Scope
+
+from mnemolog.api import USER_HEADER, USER_PREFIX
+from mnemolog.service.context import Context
+from mnemolog.service.errors import invalid
+
+_HAD_PREFIX = "mnemolog.for-user"
+"""The key in a request's scope that is set if its path had the prefix."""
+
+
+def remove_user_prefix(scope: Scope) -> None:
+    """Leave the path of the route in a request's scope."""
+    if scope["path"].startswith(f"{USER_PREFIX}/"):
+        scope["path"] = scope["path"].removeprefix(USER_PREFIX)
+        scope[_HAD_PREFIX] = True
+
+
+def narrow_to_user(ctx: Context, request: Request) -> None:
+    """Keep the call to the person whom its request names, if any. Raises ServiceError."""
+    names = request.headers.getlist(USER_HEADER)
+    if not names and _HAD_PREFIX not in request.scope:
+        return
+    try:
+        (name,) = names
+        user = unquote_to_bytes(name.encode("latin-1")).decode()
+    except ValueError:
+        detail = "must be sent once, with the person's name in percent-encoded UTF-8"
+        raise invalid(detail, "header", "Mnemolog-User") from None
+    ctx.narrow(user)

@@ -1,0 +1,78 @@
+"""A person's view on a server of each runtime, with the tests of a folder, and on a server that is too old for it."""
+
+import uuid
+from dataclasses import replace
+
+import pytest
+
+from mnemolog.client import Invalid, Memory, NotAllowed, NotFound, Unavailable
+from mnemolog.client.http_transport import HttpTransport
+from tests.unit.client.test_for_user import (  # noqa: F401 -- pytest collects them here
+    ann,
+    bob,
+    stored_bob,
+    test_a_conversation_erases_only_its_own_messages,
+    test_a_plan_stays_with_its_person_whoever_applies_it,
+    test_a_view_forgets_with_a_receipt_and_names_nobody_else,
+    test_a_view_stays_one_for_asyncio_and_closes_nothing,
+    test_an_account_that_never_chatted_is_exported_and_forgotten,
+    test_an_answer_that_names_another_persons_id_shows_nothing_of_it,
+    test_an_import_stays_with_its_person,
+    test_another_persons_id_is_missing,
+    test_each_person_has_idempotency_keys_of_their_own,
+    test_no_argument_widens_a_view,
+    test_the_rest_of_the_tenant_is_out_of_reach,
+    view,
+)
+
+pytestmark = pytest.mark.sdk
+
+
+@pytest.fixture(scope="module")
+def memory(open_server):
+    with Memory(open_server.url) as opened:
+        yield opened
+
+
+def test_a_view_never_has_more_rights_than_its_token(small_server, tenant):
+    with Memory(small_server.url, token=small_server.token(tenant, "ann")) as own:
+        assert own.for_user("ann").add("Hello.").user == "ann"
+        other = own.for_user("bob")
+        for call in (own.for_user("ann").forget, other.list, other.export, other.forget):
+            with pytest.raises(NotAllowed):
+                call()
+        talk = own.conversation("chat")
+        talk.delete_message(talk.add("user", "Hello.").id)
+        assert (own.count(), talk.messages()) == (1, [])
+
+
+@pytest.fixture
+def old_server(monkeypatch):
+    """Answer as 0.2.0 does, which has neither the prefix of views nor `DELETE /messages/{id}`."""
+    send = HttpTransport.send
+
+    def send_to_old_server(transport, request):
+        if request.for_user is not None:
+            request = replace(request, for_user=None, path=f"/unknown{request.path}")
+        elif request.method == "DELETE" and request.path.startswith("/messages/"):
+            request = replace(request, method="PUT")
+        return send(transport, request)
+
+    monkeypatch.setattr(HttpTransport, "send", send_to_old_server)
+
+
+@pytest.mark.usefixtures("old_server")
+def test_an_older_server_refuses_views_and_erases_only_a_conversations_own_messages(memory):
+    first, second = (memory.conversation("chat", user=uuid.uuid4()) for _ in "ab")
+    kept, erased = (talk.add("user", "Hello.") for talk in (first, second))
+    narrowed = memory.for_user(kept.user)
+    for call in (narrowed.list, narrowed.export, narrowed.forget):
+        with pytest.raises(Unavailable, match=r"newer than 0\.2\.0"):
+            call()
+    for talk in (second, memory.conversation("empty", user=kept.user)):
+        with pytest.raises(NotFound):
+            talk.delete_message(kept.id)
+    with pytest.raises(Invalid, match="say whose"):
+        memory.conversation("chat").delete_message(kept.id)
+    second.delete_message(erased.id)
+    assert (first.messages(), second.messages()) == ([kept], [])
