@@ -158,8 +158,9 @@ def test_guarantee_8_foreign_ids_are_like_ids_that_never_were(parties: tuple[Par
             continue
         if route == "/people/{user}/import":  # It adds a person of any name: see `test_foreign_credentials`.
             continue
-        foreign = stranger.send(method, _path(route, ids), body)
-        unknown = stranger.send(method, _path(route, never), body)
+        query = "?conversation=g&agent=a&user=i" if (method, route) == ("DELETE", "/messages/{id}") else ""
+        foreign = stranger.send(method, _path(route, ids) + query, body)
+        unknown = stranger.send(method, _path(route, never) + query, body)
         assert (foreign.status_code, unknown.status_code) == (404, 404), (method, route)
         assert foreign.json() == unknown.json(), (method, route)
         assert set(foreign.headers) == set(unknown.headers), (method, route)

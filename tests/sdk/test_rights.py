@@ -92,6 +92,8 @@ def test_guarantee_8_two_persons_of_a_tenant_know_nothing_of_each_other(small_se
             if "person" not in operation["x-mnemolog-rights"]:
                 continue
             named = path.format(**ids, id=message if "messages" in path else memory)
+            if (method, path) == ("DELETE", "/messages/{id}"):
+                named += "?conversation=g&agent=a"
             if "{" in path:
                 answer = bob.send(method, named, example, headers=headers)
                 own = "{name}" in path  # everybody may use any name for a conversation of his own
