@@ -1,6 +1,6 @@
 """A person's view, and a conversation, reach nothing of other people.
 
-`tests/sdk/test_for_user.py` repeats this on servers. A new public method of the client needs a row in one of the tables.
+`tests/sdk/test_for_user.py` repeats this on servers. A new public method of the client needs a row in a table.
 """
 
 import asyncio
