@@ -85,9 +85,7 @@ class RetentionLoop:
             await asyncio.sleep(self._pause)
 
     async def _look(self) -> None:
-        if self._people is not None:
-            await self._people.spread_holds()
-        self._log_report("timers", await self._run_and_count("timers", self._retention.tick(self._clock())))
+        self._log_report("timers", await self._run_and_count("timers", self._tick()))
         now = self._clock()
         if self._people is not None:
             await self._people.step(now)
@@ -103,6 +101,11 @@ class RetentionLoop:
             self._done.write(night)
         self._metrics.swept.set((self._done.read() or 0) / SECOND)
         await show(self._metrics, self._places, self._clock)
+
+    async def _tick(self) -> RetentionReport:
+        if self._people is not None:  # This comes first, so that no timer overtakes an older hold.
+            await self._people.spread_holds()
+        return await self._retention.tick(self._clock())
 
     async def _run_and_count(self, what: str, run: Awaitable[RetentionReport]) -> RetentionReport:
         try:
