@@ -34,6 +34,7 @@ _ROLES = {
 _NO_SPEAKERS = {"info", "warning", "error", "observation", "function_call", "function_call_output", "tool_call"}
 _TOOL_FIELDS = ("tool_calls", "toolCalls", "function_call")
 _UNSEEN = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
+_HASH_DIGITS = 12
 _THOUGHTS = re.compile(r"\A\s*(?:<think>.*?</think>|<thinking>.*?</thinking>|:::thinking\b.*?:::)", re.DOTALL)
 
 
@@ -71,7 +72,19 @@ def repair_text(text: str) -> str:
 
 def hash_text(text: str) -> str:
     """Return a short name for something that has no id."""
-    return sha256(repair_text(text).encode()).hexdigest()[:12]
+    return sha256(repair_text(text).encode()).hexdigest()[:_HASH_DIGITS]
+
+
+def make_hasher(prefix: str) -> Callable[[str], str]:
+    """Return `hash_text` for texts that follow a prefix, which is read only once."""
+    begun = sha256(repair_text(prefix).encode())
+
+    def hash_rest(text: str) -> str:
+        digest = begun.copy()
+        digest.update(repair_text(text).encode())
+        return digest.hexdigest()[:_HASH_DIGITS]
+
+    return hash_rest
 
 
 def find_name(fields: Fields, *names: str) -> str:

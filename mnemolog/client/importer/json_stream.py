@@ -19,6 +19,10 @@ MAX_RECORD = 128 << 20
 """Characters of one record, such as a conversation."""
 _LOOKAHEAD_CHARACTERS = 1 << 16
 _MAX_TOKEN_CHARACTERS = 16
+_FIRST_PIECE_CHARACTERS = 1 << 13
+_GROWTH = 4
+_MOST_COMMENTS = 100
+"""Within one record, which is parsed anew after each."""
 _DECODER = json.JSONDecoder(parse_constant=lambda _: None)  # pandas writes NaN for an empty cell
 _COMMENT = re.compile(r"(?:#|//|```)[^\n]*")
 _GAP = re.compile(rf"(?:[\s,;\x1a\ufeff]+|{_COMMENT.pattern})*+")
@@ -74,32 +78,51 @@ class JsonStream:
     def _read_value(self) -> Any:
         if quoted := _FROM_A_SHEET.match(self._text, self._at):
             value = _DECODER.decode(quoted[1].replace('""', '"'))
-            end = quoted.end()
+            source = quoted[0]
+            length = len(source)
         else:
-            value, end = self._decode(MAX_RECORD)
-        source = self._text[self._at : end]
+            value, source, length = self._decode(MAX_RECORD)
         line = self._line
-        self._move_to(end)
+        self._move_to(self._at + length)
         if not source.isascii():
             for number, text in enumerate(source.split("\n"), line):
                 check_line(text, number)
         return value
 
-    def _decode(self, limit: int) -> tuple[Any, int]:
-        """Return the next value and its end. Raises ValueError."""
-        for _ in range(100):  # each try parses the record anew
+    def _decode(self, limit: int) -> tuple[Any, str, int]:
+        """Return the next value, its text without comments, and its length with them. Raises ValueError.
+
+        The decoder gets a piece that grows until the value fits, because an error costs it the length of its text.
+        """
+        text = self._peek(0, min(_FIRST_PIECE_CHARACTERS, limit))
+        length = len(text)
+        comments = 0
+        while True:
             try:
-                return _DECODER.raw_decode(self._text, self._at)
+                value, end = _DECODER.raw_decode(text)
+                return value, text[:end], end + length - len(text)
             except json.JSONDecodeError as error:
-                cut = error.pos > len(self._text) - _MAX_TOKEN_CHARACTERS or error.msg.startswith("Unterminated")
-                if comment := _COMMENT.match(self._text, error.pos):
-                    self._text = self._text[: error.pos] + self._text[comment.end() :]
-                elif cut and len(self._text) - self._at > limit:
+                comment = _COMMENT.match(text, error.pos) if comments < _MOST_COMMENTS else None
+                if comment and comment.end() < len(text):
+                    text = text[: error.pos] + text[comment.end() :]
+                    comments += 1
+                    continue
+                is_cut = error.pos > len(text) - _MAX_TOKEN_CHARACTERS or error.msg.startswith("Unterminated")
+                more = self._peek(length, min(length * _GROWTH, limit + 1)) if comment or is_cut else ""
+                if length > limit and (comment or is_cut):
                     message = f"it is longer than {limit >> 20} MiB"
                     raise _TooLong(message) from None
-                elif not (cut and self._read_more()):
+                if not more:
+                    error.colno += self._column if error.lineno == 1 else 0
                     raise
-        return _DECODER.raw_decode(self._text, self._at)
+                text += more
+                length += len(more)
+
+    def _peek(self, start: int, end: int) -> str:
+        """Return a part of the text that is ahead."""
+        while len(self._text) - self._at < end and self._read_more():
+            pass
+        return self._text[self._at + start : self._at + end]
 
     def _enter_large_page(self) -> bool:
         """Step into the list of `{"results": […]}` if that is too large to be one record."""
@@ -115,7 +138,7 @@ class JsonStream:
 
     def _explain(self, error: Exception) -> str:
         if isinstance(error, json.JSONDecodeError):
-            return explain_json_error(error, self._line - error.doc.count("\n", 0, self._at))
+            return explain_json_error(error, self._line)
         return "it is nested too deep" if isinstance(error, RecursionError) else str(error)[:200]
 
     def _find_next_record(self, *, in_array: bool) -> bool:

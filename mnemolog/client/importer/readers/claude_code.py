@@ -121,7 +121,8 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
         elif recent and (step.get("operation") == "popAll" or step.get("type") in ("user", "attachment", "system")):
             # The person has taken a text back to edit it, or it has become a step, perhaps joined with others.
             lines = "\n".join(["", text, *(aside.strip() for _, aside in _find_asides(step)), ""])
-            for place in [place for place in recent if f"\n{queued[place]}\n" in lines]:
+            fitting = [place for place in recent if len(queued[place]) < len(lines)]
+            for place in [place for place in fitting if f"\n{queued[place]}\n" in lines]:
                 recent.remove(place)
                 del queued[place]
     return {place: text for place, text in queued.items() if not _BARE_COMMAND.fullmatch(text)}

@@ -8,10 +8,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from itertools import groupby
 from operator import attrgetter
 
-from mnemolog.client.importer.fields import hash_text
+from mnemolog.client.importer.fields import hash_text, make_hasher
 from mnemolog.client.importer.items import ORIGIN, ExportedMemory
 
 _HEADING = re.compile(r"(#{1,6})\s+(.*)|\*\*([^*]+)\*\*:?$")
@@ -27,6 +28,7 @@ _COLONS = (":", "\uff1a")
 _SENTENCE_ENDS = (".", "!", "?", "\u3002", "\uff01", "\uff1f")
 _SENTENCE_GAP = re.compile(r"(?<=\w{4}[.!?])\s+(?=[A-Z])")
 _LONGEST_LEAD_CHARACTERS = 300
+_LONGEST_HEADING_CHARACTERS = 1_000
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -84,14 +86,21 @@ class _Block:
 
 def read_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
     """Yield the notes, each known by its text. `origin` tells their file from others of the same `name`."""
+    # However long a heading is, it is read once, and not for each note under it.
+    shorten_heading = lru_cache(2 * _BOLD_LEVEL)(_shorten_heading)
+    get_hasher = lru_cache(1)(make_hasher)
     for block, lead in _attach_leads(_settle_sections(_split_blocks(_mark_code(_skip_front_matter(lines))))):
-        headings = [_CLOSING_HASHES.sub("", heading) for heading in block.section.headings.values()]
+        headings = [shorten_heading(heading) for heading in block.section.headings.values()]
         labels = [label.rstrip(" :\uff1a")[:_LONGEST_LEAD_CHARACTERS] for label in (*headings, lead) if label]
         text = f"{' / '.join(labels)}: {block.text}" if labels else block.text
         section = headings[-1].removesuffix(":") if headings else ""
         metadata = {"source": name, ORIGIN: hash_text(origin or name)} | ({"section": section} if section else {})
-        former_key = f"notes/{hash_text(block.section.name + block.text)}"
+        former_key = f"notes/{get_hasher(block.section.name)(block.text)}"
         yield ExportedMemory(f"notes/{hash_text(text)}", text, metadata=metadata, former_key=former_key)
+
+
+def _shorten_heading(heading: str) -> str:
+    return _CLOSING_HASHES.sub("", heading)[:_LONGEST_HEADING_CHARACTERS]
 
 
 def _attach_leads(blocks: Iterator[_Block]) -> Iterator[tuple[_Block, str]]:
