@@ -42,6 +42,7 @@ def list_requests(
 
     try:
         complete = read_export(export)
+        parts = list(split_export(complete, total.problems.append))
     except Malformed as error:
         raise Invalid(str(error)) from None
     taken_back: list[str] = []
@@ -52,7 +53,7 @@ def list_requests(
         total.problems += body["problems"]
         taken_back[:] = body["taken_back"]
 
-    for part in split_export(complete, total.problems.append):
+    for part in parts:
         yield make_request(
             "imports.apply",
             add_result,

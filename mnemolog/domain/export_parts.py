@@ -13,6 +13,7 @@ from operator import attrgetter
 from typing import Any
 
 from pydantic import BaseModel, ValidationError
+from pydantic_core import PydanticSerializationError
 
 from mnemolog.domain.aggregates.importing import STEP_LIMIT, Added, MemoryChange, Retired, Updated
 from mnemolog.domain.aggregates.message import SPOKEN_ROLES, Given
@@ -40,8 +41,13 @@ Record = ExportedMemory | ExportedMessage
 
 
 def measure(row: BaseModel) -> int:
-    """Return the bytes of a row as JSON."""
-    return len(row.__pydantic_serializer__.to_json(row, exclude_unset=True))
+    """Return the bytes of a row as JSON. Raises Malformed."""
+    try:
+        return len(row.__pydantic_serializer__.to_json(row, exclude_unset=True))
+    except PydanticSerializationError:
+        place = f"the row {row.id[:100]!r}" if hasattr(row, "id") else "a row"
+        message = f"{place} is nested too deep, or has a value that JSON cannot hold"
+        raise Malformed(message) from None
 
 
 def order_records(export: PersonExport) -> Iterator[Record]:

@@ -51,7 +51,7 @@ def to_json_values(value: Mapping[str, Any]) -> dict[str, Any]:
     """Return a mapping with times, UUIDs, dataclasses and models as JSON has them. Raises NotJson."""
     try:
         return dict(json.loads(json.dumps(dict(value), default=to_jsonable_python)))
-    except (TypeError, ValueError) as error:
+    except (TypeError, ValueError, RecursionError) as error:
         raise NotJson(error) from None
 
 

@@ -238,7 +238,7 @@ def _to_message(item: Item) -> Item:
     """Return an item as a message, with a readable text, and the exact item as JSON in the metadata."""
     try:
         exact = json.dumps(item, allow_nan=False, ensure_ascii=False)
-    except (TypeError, ValueError) as error:
+    except (TypeError, ValueError, RecursionError) as error:
         raise NotJson(error) from None
     if repair_text(exact) != exact:  # only an escape can say half a character
         exact = json.dumps(item)

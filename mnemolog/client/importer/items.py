@@ -21,6 +21,13 @@ class Account(NamedTuple):
     shared: bool = False
 
 
+class OwnerHint(NamedTuple):
+    """A field that is not read as an item's owner, and the person that it seems to name."""
+
+    field: str
+    name: str
+
+
 @dataclass(frozen=True, slots=True)
 class ExportedMessage:
     """A message. `created` is its own time in ISO-8601, if it has one, and `name` its speaker.
@@ -55,6 +62,7 @@ class Chat:
     created: str | None = None
     account: Account | None = None
     transcript: bool = False
+    owner_hints: frozenset[OwnerHint] = field(default=frozenset(), compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +81,7 @@ class ExportedMemory:
     expires: str | None = None
     account: Account | None = None
     former_key: str = ""
+    owner_hints: frozenset[OwnerHint] = field(default=frozenset(), compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

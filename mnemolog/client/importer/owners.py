@@ -12,11 +12,12 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item
+from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item, Problem
 from mnemolog.client.importer.person import ExportedPerson
 
 _WAITING_BYTES = 1 << 20
 _NAME_CHARACTERS = 100
+_EXAMPLE_NAMES = 2
 _NOBODY = Account("")
 
 
@@ -29,6 +30,7 @@ class Owners:
         self._named: set[Account] = set()
         self._left_out = Counter[Account]()
         self._renamed: Account | None = None
+        self._hinted: dict[str, dict[str, str]] = {}
 
     def assign(self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield the items, each with its person, but not those of somebody else."""
@@ -41,15 +43,17 @@ class Owners:
                 if owner != _NOBODY:
                     self._named.add(owner)
                 if (person := self._user or item.user) and self._is_wanted(owner):
+                    self._note_hints(item)
                     yield replace(item, user=person)
                     continue
                 self._left_out[owner] += 1
                 if self._find_only_person():
-                    pickle.dump(item, waiting)
+                    waiting.write(_pickle_item(item, owner))
             self._renamed = self._find_only_person()
             waiting.seek(0)
             for _ in range(self._left_out.pop(self._renamed) if self._renamed else 0):
-                yield replace(pickle.load(waiting), user=self._user)  # noqa: S301 -- written just above
+                item = pickle.load(waiting)  # noqa: S301 -- written just above
+                yield item if isinstance(item, Problem) else replace(item, user=self._user)
 
     def list_problems(self) -> list[str]:
         """Return a sentence for each person whose items were left out."""
@@ -70,6 +74,12 @@ class Owners:
         for name in sorted({owner.id[:_NAME_CHARACTERS] for owner in self._named}):
             spellings[name.casefold()].append(repr(name))
         notices = [
+            f"{field!r} seems to name several people, such as {' and '.join(map(repr, names.values()))}, but all of"
+            f" these rows go to {self._user!r}: if it says whose a row is, rename it to `user`"
+            for field, names in self._hinted.items()
+            if len(names) > 1
+        ]
+        notices += [
             f"{' and '.join(names)} differ only in case, and count as different people"
             for names in spellings.values()
             if len(names) > 1
@@ -77,6 +87,15 @@ class Owners:
         if self._renamed:
             notices.append(f"the export names only {_describe(self._renamed)}, who is imported as {self._user!r}")
         return notices
+
+    def _note_hints(self, item: Chat | ExportedMemory | ExportedPerson) -> None:
+        """Keep two names for each field that hints at an owner, of the items that have none."""
+        if isinstance(item, ExportedPerson) or item.user or item.account:
+            return
+        for field, name in sorted(item.owner_hints):
+            names = self._hinted.setdefault(field, {})
+            if len(names) < _EXAMPLE_NAMES:
+                names.setdefault(name.casefold(), name)
 
     def _is_wanted(self, owner: Account) -> bool:
         wanted = self._from_user or self._user
@@ -90,6 +109,13 @@ class Owners:
             return None
         (owner,) = self._named
         return owner if owner in self._left_out and not owner.shared else None
+
+
+def _pickle_item(item: Item, owner: Account) -> bytes:
+    try:
+        return pickle.dumps(item)
+    except RecursionError:
+        return pickle.dumps(Problem(f"left out 1 of user {_describe(owner)}: it is nested too deep"))
 
 
 def _describe(owner: Account) -> str:

@@ -25,6 +25,7 @@ from mnemolog.client.importer.fields import (
 from mnemolog.client.importer.files import NOTES, TABLES, ExportFile, find_files
 from mnemolog.client.importer.items import Chat, ExportedMemory, Item, Problem, Record, Skipped
 from mnemolog.client.importer.json_stream import JsonStream
+from mnemolog.client.importer.owner_hints import add_owner_hints, find_owner_hints
 from mnemolog.client.importer.person import ExportedPerson
 from mnemolog.client.importer.readers import (
     FORMATS,
@@ -186,8 +187,10 @@ def read_records(records: Iterable[Record | Problem], source: Source) -> Iterato
             if isinstance(record, Problem):
                 yield record
                 continue
+            outer_hints = find_owner_hints(as_dict(record.value))
             for fields in _unwrap(record.value):
-                yield from _guard(record.place, router.route(fields, record.place))
+                hints = outer_hints if fields is record.value else outer_hints | find_owner_hints(fields)
+                yield from add_owner_hints(_guard(record.place, router.route(fields, record.place)), hints)
         yield from router.list_skipped()
         ordered = rows.execute("SELECT * FROM rows ORDER BY reader, chat, rowid")
         for (reader, _), group in groupby(ordered, key=lambda row: row[:2]):

@@ -466,6 +466,59 @@ def test_a_team_is_known_by_rarer_fields_too(memory, user, read, name, export):
     assert "'zed'" in report.problems[0]
 
 
+@pytest.mark.parametrize(
+    ("name", "export", "column"),
+    [
+        ("notes.csv", b"email,memory\nann@x.org,I run\nzed@x.org,I have gout\n", "email"),
+        ("notes.csv", b"Owner;Text\nann;I run\nzed;I have gout\n", "owner"),
+        ("notes.csv", b"author,memory\nann,I run\nzed,I have gout\n", "author"),
+        ("notes.csv", b"Kontakt,memory\nann@x.org,I run\nzed@x.org,I have gout\n", "kontakt"),
+        ("chats.csv", b"chat,author,role,content\n1,ann,user,I run\n1,zed,user,I have gout\n", "author"),
+        ("chats.json", [chat("I run", owner="ann"), chat("I have gout", owner="zed")], "owner"),
+        ("chats.json", [chat(who, createdBy={"name": who}) for who in ("ann", "zed")], "createdBy"),
+        ("notes.json", [{"memory": who, "metadata": {"owner": who}} for who in ("ann", "zed")], "metadata.owner"),
+        ("notes.json", [{"owner": who, "memories": [who]} for who in ("ann", "zed")], "owner"),
+        ("notes.json", [{"owner": who, "results": [{"memory": who}]} for who in ("ann", "zed")], "owner"),
+    ],
+)
+def test_a_column_that_seems_to_name_several_people_gets_a_notice(read, name, export, column):
+    report = import_items(None, read(export, name), user="anna")
+    (notice,) = report.notices
+    assert notice.startswith(f"{column!r} seems to name several people, such as 'ann")
+    assert "'zed" in notice
+    assert (report.new_memories + report.new_messages, report.problems) == (2, [])
+
+
+@pytest.mark.parametrize(
+    "export",
+    [
+        b"owner,memory\nann,I run\nAnn,I swim\n,I row\n",
+        b"user,email,memory\nann,bob@x.org,My brother\nann,zed@x.org,My doctor\n",
+        b"author,content\nuser,Hello\nassistant,Hi\nhuman,Bye\n",
+        b"role,author,content\nuser,ann,Hello\nassistant,Helper,Hi\n",
+        b"user_agent,memory\nFirefox,bob@x.org\nSafari,zed@x.org\n",
+    ],
+)
+def test_a_column_of_one_person_or_beside_a_user_gets_no_notice(read, export):
+    assert import_items(None, read(export, "rows.csv"), user="ann").notices == []
+
+
+@pytest.mark.parametrize("depth", [300, 600, 5_000])
+@pytest.mark.parametrize("named", ["", '"user": "ann", '])
+def test_metadata_that_is_nested_too_deep_is_a_problem_of_its_row(memory, user, read, depth, named):
+    metadata = '{"a":' * depth + "1" + "}" * depth
+    export = f'{{{named}"memory": "deep", "metadata": {metadata}}}\n{{{named}"memory": "flat"}}\n'
+    report = import_items(memory, read(export.encode(), "rows.jsonl"), user=user)
+    (problem,) = report.problems
+    assert "nested" in problem
+    assert list_memories(memory, user) == ["flat"]
+
+
+def test_a_mistake_in_json_is_named_by_its_place_in_the_line(read):
+    *_, problem = read(b'[\n{"memory": "tea"}, {"memory": tea}]')
+    assert "line 2, character 31" in problem.detail
+
+
 def test_another_version_of_a_chat_does_not_bring_back_what_was_undone(memory, user, read):
     def import_chat(reply):
         return import_items(memory, read([chatgpt(("user", "Pay to 6666."), ("assistant", reply))]), user=user)

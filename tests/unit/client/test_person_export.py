@@ -14,7 +14,7 @@ import pytest
 from mnemolog import AsyncMemory, Memory
 from mnemolog.audit import verifier
 from mnemolog.cli.main import main
-from mnemolog.client import NotFound, Unavailable
+from mnemolog.client import Invalid, NotFound, Unavailable
 from mnemolog.client.importer import import_items, read_exports
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.errors import Failure, ServiceError
@@ -216,6 +216,21 @@ def test_a_damaged_export_names_its_field(memory, target, tmp_path):
     export["messages"][1]["created"] = "never"
     assert "messages.1.created" in import_export(target, export, tmp_path).problems[0]
     assert target.people() == []
+
+
+@pytest.mark.parametrize("kind", ["memories", "messages"])
+@pytest.mark.parametrize("depth", [0, 300, 900])
+def test_metadata_that_json_cannot_hold_is_invalid_before_anything_is_imported(memory, target, kind, depth):
+    memory.add("Ann likes tea.", user="ann")
+    memory.conversation("chat", user="ann").add("user", "Hello")
+    export = memory.export(user="ann")
+    metadata = {"a": 1 if depth else object()}
+    for _ in range(depth):
+        metadata = {"a": metadata}
+    export[kind][0]["metadata"] = metadata
+    with pytest.raises(Invalid, match=export[kind][0]["id"]):
+        target.import_person(export)
+    assert target.count(user="ann") == 0
 
 
 def test_count_and_iterate_cover_all_pages(memory, monkeypatch):

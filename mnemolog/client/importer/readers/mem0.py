@@ -19,6 +19,7 @@ from mnemolog.client.importer.fields import (
     hash_text,
 )
 from mnemolog.client.importer.items import ExportedMemory, Item, Skipped
+from mnemolog.client.importer.owner_hints import find_owner_hints
 
 _READ = {"id", "memory", "content", "text", "agent_id", "agent", *USER_FIELDS, *TIME_FIELDS}
 _BOOKKEEPING = {"hash", "score", "updated_at", "state", "category_ids", "structured_attributes", "embedding", "vector"}
@@ -73,6 +74,7 @@ def _parse_memory(row: Fields, source: Source) -> Item:
         metadata,
         source.find_time(row, (*TIME_FIELDS, "updated_at")),
         _find_expiry({**metadata, **row}, source),
+        owner_hints=find_owner_hints(row),
     )
 
 

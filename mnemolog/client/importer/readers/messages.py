@@ -19,7 +19,8 @@ from mnemolog.client.importer.fields import (
     guess_user,
     parse_message,
 )
-from mnemolog.client.importer.items import Chat, ExportedMessage, Item, Skipped
+from mnemolog.client.importer.items import Chat, ExportedMessage, Item, OwnerHint, Skipped
+from mnemolog.client.importer.owner_hints import add_owner_hints, find_owner_hints
 
 
 def accepts(record: Fields) -> bool:
@@ -30,6 +31,7 @@ def accepts(record: Fields) -> bool:
 def read(record: Fields, source: Source) -> Iterator[Item]:
     """Yield the conversation. If its messages name several people, each gets their own part."""
     parts: dict[str, list[ExportedMessage | Skipped]] = {}
+    hints: dict[str, set[OwnerHint]] = {}
     turns = [as_dict(one) for one in _find_turns(record) or as_list(record.get("messages"))]
     user, *owners = _find_owners([record, *turns])
     speakers = [owner if find_role(turn) == "user" else "" for turn, owner in zip(turns, owners, strict=True)]
@@ -37,8 +39,9 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     for turn, speaker, owner in zip(turns, speakers, owners, strict=True):
         user = speaker or user  # an answer that names nobody belongs to who has asked
         parts.setdefault(owner or user, []).append(parse_message(turn, source))
+        hints.setdefault(owner or user, set()).update(find_owner_hints(turn))
     for user, messages in parts.items():
-        yield from build_chat({**record, "user_id": user}, messages, source)
+        yield from add_owner_hints(build_chat({**record, "user_id": user}, messages, source), frozenset(hints[user]))
 
 
 def find_chat(record: Fields) -> str | None:
