@@ -94,6 +94,13 @@ class Provenance:
         rows = await self._drop_hidden(tenant, [partition], [row for _, _, row in reversed(page)])
         return cast("Sequence[MessageRow]", rows)
 
+    async def find_before(self, tenant: str, agent: str, user: str, time: int, limit: int) -> Sequence[MessageRow]:
+        """Return an owner's last messages before a time (µs), newest first."""
+        partition = partition_of(slot_of(tenant, agent, user), self.partitions)
+        index = keys.by_owner("messages", tenant, agent, user)
+        page = await self._store.page(partition, index, limit=limit, newest_first=True, after=(time, ""))
+        return cast("Sequence[MessageRow]", await self._drop_hidden(tenant, [partition], [row for _, _, row in page]))
+
     async def read_memories(self, tenant: str, ids: Iterable[str]) -> Sequence[MemoryRow]:
         """Return the memories among these ids."""
         return cast("Sequence[MemoryRow]", await self._read_by_ids(tenant, keys.memory, ids))

@@ -10,7 +10,7 @@ from dataclasses import asdict
 from mnemolog.cli.connection import add_connection_options
 from mnemolog.cli.memories import find_owner, open_existing, parse_object, print_json
 from mnemolog.cli.terminal.tables import strip_controls
-from mnemolog.cli.undo import format_item
+from mnemolog.cli.undo import CHOICES_ADVICE, add_choices, format_item, read_choices
 from mnemolog.client import Erased, ErasurePlan
 from mnemolog.domain.text_files import text_of
 from mnemolog.runtime.settings.settings import Settings
@@ -25,6 +25,7 @@ def add_forget(parser: argparse.ArgumentParser) -> None:
         "--containing", metavar="TEXT", help="all with this text; - reads standard input, which no shell history keeps"
     )
     parser.add_argument("--where", type=parse_object, metavar="JSON", help="all whose metadata meets this condition")
+    add_choices(parser, "a possible echo to erase")
     parser.add_argument("--apply", action="store_true", help="erase for good; without this, only the plan is shown")
     add_connection_options(parser)
     parser.set_defaults(run=run)
@@ -32,25 +33,27 @@ def add_forget(parser: argparse.ArgumentParser) -> None:
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
     """Print the plan, and apply it if asked to."""
+    choices = read_choices(options)
     containing = text_of(sys.stdin.buffer.read()).strip("\r\n") if options.containing == "-" else options.containing
     with open_existing(settings, options) as memory:
         plan = memory.plan_erasure(
             about=options.about, containing=containing, where=options.where, **find_owner(options)
         )
-        erased = plan.apply() if options.apply else None
+        erased = plan.apply(**choices) if options.apply else None
     document = asdict(plan)
     if erased is not None:
         # A terminal, or a script's log, must not keep what was just erased.
-        for item in document["items"]:
-            del item["text"], item["conversation"]
+        for item in document["items"] + document["possible"]:
+            del item["text"], item["conversation"], item["words"]
     if options.json:
-        print_json({"applied": erased is not None, **document})
+        print_json({"applied": erased is not None, **document, **choices})
     else:
         sys.stdout.writelines(f"{strip_controls(line)}\n" for line in _format_plan(plan, erased))
     return 0
 
 
 def _format_plan(plan: ErasurePlan, erased: Erased | None) -> Iterator[str]:
+    yield from (f"Warning: {warning}" for warning in plan.warnings)
     if not plan.items:
         yield "There is nothing to erase."
     elif erased is not None:
@@ -59,5 +62,10 @@ def _format_plan(plan: ErasurePlan, erased: Erased | None) -> Iterator[str]:
         for title, kind in (("Memories", "memory"), ("Messages", "message")):
             if lines := [format_item(item.reason, item) for item in plan.items if item.kind == kind]:
                 yield from (f"{title}: {len(lines)}", *lines)
+        if plan.possible:
+            yield f"Possible echoes, which stay: {len(plan.possible)}"
+            yield from (format_item("possible", item) for item in plan.possible)
+        if plan.possible or any(item.reason == "echo" for item in plan.items):
+            yield CHOICES_ADVICE
         advice = "A legal hold keeps all of this person's data." if plan.held else "To erase it for good, add: --apply"
         yield f"Nothing has changed yet. {advice}"

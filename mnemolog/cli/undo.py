@@ -14,10 +14,11 @@ from typing import Any
 from mnemolog.cli.connection import add_connection_options, memory_exists, open_memory
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.tables import strip_controls
-from mnemolog.client import ErasureItem, NotFound, UndoAnswer, UndoChange, UndoConflict, Undone
+from mnemolog.client import ErasureItem, Invalid, NotFound, UndoAnswer, UndoChange, UndoConflict, Undone
 from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.settings.settings import Settings
 
+CHOICES_ADVICE = "To spare an echo, add: --leave-out ID. To take a possible one, add: --include ID."
 _WIDTH = 80
 
 
@@ -31,12 +32,29 @@ def add_undo(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--agent", help="only what this agent keeps")
     parser.add_argument("--of", metavar="ID", help="reverse the earlier undo with this id")
     parser.add_argument("--keep-answers", action="store_true", help="do not withdraw the answers that repeat any of it")
+    add_choices(parser, "another answer of the plan to withdraw")
     parser.add_argument("--apply", action="store_true", help="do it; without this, only the plan is shown")
     add_connection_options(parser)
     parser.set_defaults(run=_run_undo)
 
 
+def add_choices(parser: argparse.ArgumentParser, included: str) -> None:
+    """Add the options that choose among a plan's answers."""
+    for option, meaning in (("--leave-out", "an echo of the plan to spare"), ("--include", included)):
+        parser.add_argument(option, action="extend", nargs="+", metavar="ID", help=f"with --apply: {meaning}")
+
+
+def read_choices(options: argparse.Namespace) -> dict[str, list[str]]:
+    """Return the arguments of a plan's `apply`. Raises Invalid without `--apply`: the plan would not show them."""
+    choices = {name: ids for name in ("leave_out", "include") if (ids := getattr(options, name))}
+    if choices and not options.apply:
+        message = "--leave-out and --include change what is applied, so they need --apply"
+        raise Invalid(message)
+    return choices
+
+
 def _run_undo(settings: Settings, options: argparse.Namespace) -> int:
+    choices = read_choices(options)
     conditions = {name: getattr(options, name) for name in ("writer", "conversation", "user", "agent", "of")}
     for name in ("since", "until"):
         if (text := getattr(options, name)) is not None:
@@ -46,7 +64,7 @@ def _run_undo(settings: Settings, options: argparse.Namespace) -> int:
         raise NotFound(message)
     with open_memory(settings, options) as memory:
         plan = memory.undo(keep_answers=options.keep_answers, **conditions)
-        undo = plan.apply() if options.apply else plan
+        undo = plan.apply(**choices) if options.apply else plan
     if options.json:
         sys.stdout.write(json.dumps({"applied": options.apply, **_to_json(undo)}, default=_to_json, indent=2) + "\n")
     else:
@@ -66,18 +84,23 @@ def _format_undo(undo: Undone, options: argparse.Namespace) -> Iterator[str]:
     sections = {
         "Changes": [format_item(one.action, one) for one in undo.changes if not one.echo],
         "Answers that repeat it": [format_item(one.action, one) for one in undo.changes if one.echo],
+        "Possible echoes, which stay": [format_item("possible", one) for one in staying if one.possible],
         "Left as they are": [format_item(one.reason, one) for one in undo.conflicts],
-        "Answers that were given any of it": [format_item(f"{one.created:%Y-%m-%d}", one) for one in staying],
+        "Answers that were given any of it": [
+            format_item(f"{one.created:%Y-%m-%d}", one) for one in staying if not one.possible
+        ],
     }
+    yield from (f"Warning: {warning}" for warning in undo.warnings)
     for title, lines in sections.items():
         if lines:
             yield from (f"{title}: {len(lines)}", *lines)
-    yield from (f"Warning: {warning}" for warning in undo.warnings)
     if not undo.changes:
         yield "There is nothing to undo."
     elif options.apply:
         yield f"Undone. To reverse it: mnemolog undo --of {undo.id}{_repeat_options(options)} --apply"
     else:
+        if echoes or any(answer.possible for answer in staying):
+            yield CHOICES_ADVICE
         yield f"Nothing has changed yet. To do it, add: --until {undo.until.isoformat()} --apply"
 
 
@@ -91,4 +114,6 @@ def format_item(label: str, item: UndoChange | UndoConflict | UndoAnswer | Erasu
     """Return the line for an item of a plan."""
     text = " ".join(item.text.split())
     where = "/".join(filter(None, (item.user, item.conversation)))
-    return f"  {label:10}  {item.id}  {where}: {text[:_WIDTH]}{'…' * (len(text) > _WIDTH)}"
+    words = [] if isinstance(item, UndoConflict) else item.words
+    shared = f"  [shares: {', '.join(words)}]" if words else ""
+    return f"  {label:10}  {item.id}  {where}: {text[:_WIDTH]}{'…' * (len(text) > _WIDTH)}{shared}"

@@ -1,141 +1,201 @@
 """Find the answers that repeat something, for an undo or an erasure to take them along.
 
-An echo was given a source, and shares a word with it that its own question lacks. It is a source in turn, with
-the words that it repeats and the names and numbers beside them. With all its words, one echo would take along nearly
-every later answer. A prompt has the last messages of its conversation anyway, so those count as given, too.
+An echo was given a source and repeats it, as `projections.words.repeats` judges. An echo passes on the statements that
+it repeats, and none of its own words, so a chain cannot drift. A prompt has the last messages of its conversation
+anyway, so those count as given, too.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping
+import math
+from collections.abc import AsyncIterator, Collection, Container, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd
 from mnemolog.domain.speech import strip_machinery
-from mnemolog.projections.words.telling import find_names, find_telling_words, split_sentences
+from mnemolog.projections.words.rarity import Habits
+from mnemolog.projections.words.repeats import Reply, Statement, list_statements
+from mnemolog.projections.words.telling import spell_words
 from mnemolog.service.paging import iterate_rows
 from mnemolog.service.ports import Ports
 
 _RECENT_MESSAGES = 10
 """So many messages follow a source in the prompts of its conversation; it is the default of `skip_last`."""
+_HABIT_MESSAGES = 300
+_HABIT_CHARACTERS = 5_000
+_PLAUSIBLE_ECHOES = 20
+_SHOWN_WORDS = 20
+_SHOWN_WORD_CHARACTERS = 100
 
 
 @dataclass(frozen=True, slots=True)
 class _Source:
-    """A memory or `message` with its words, by version. `first_hand` are the words of what is taken back itself."""
+    """A memory or `message` with its statements, by version."""
 
     id: str
-    words: Mapping[int, set[str]]
-    first_hand: set[str]
+    statements: Mapping[int, Collection[Statement]]
     message: MessageRow | None = None
 
 
 @dataclass(slots=True)
 class Answer:
-    """A message, and the ids of the sources that it was `given`. If it is an echo, `repeats` has the words."""
+    """A message, and the ids of the sources that it was `given`.
+
+    An echo has the `statements` that it repeats. `words` are those that it shares with them, or else with its close
+    calls. `score` is that of its best match.
+    """
 
     row: MessageRow
     given: set[str] = field(default_factory=set)
-    repeats: set[str] = field(default_factory=set)
+    statements: set[Statement] = field(default_factory=set)
+    words: set[str] = field(default_factory=set)
+    score: float = -math.inf
+
+    @property
+    def is_echo(self) -> bool:
+        """Whether it repeats a source."""
+        return bool(self.statements)
+
+    @property
+    def is_possible(self) -> bool:
+        """Whether it is no echo, but close enough for a person to look at it."""
+        return bool(self.words) and not self.is_echo
+
+    def spell_words(self) -> list[str]:
+        """Return the first of the shared words, as the answer spells them."""
+        spellings = spell_words(self.words, self.row["content"]) if self.words else []
+        return [spelling[:_SHOWN_WORD_CHARACTERS] for spelling in spellings[:_SHOWN_WORDS]]
+
+
+async def read_habits(ports: Ports, tenant: str, owner: tuple[str, str], before: int, taken: Container[str]) -> Habits:
+    """Count the words of an owner's last messages before a time (µs), which cannot come from what was said later.
+
+    If those are few, the person's later messages fill in, never the answers: a lie must not become common by spreading.
+    """
+    habits = Habits()
+    earlier = await ports.provenance.find_before(tenant, *owner, before, _HABIT_MESSAGES)
+    for row in earlier:
+        await asyncio.sleep(0)
+        if row["id"] not in taken and not row.get("withdrawn"):
+            habits.add_earlier(row["content"][:_HABIT_CHARACTERS])
+    if missing := _HABIT_MESSAGES - len(earlier):
+        for row in await ports.queries.messages(tenant, Filter(*owner, role="USER"), 0, missing, PageEnd(before, "")):
+            await asyncio.sleep(0)
+            if row["id"] not in taken and not row.get("withdrawn"):
+                habits.add_later(strip_machinery(row["content"][:_HABIT_CHARACTERS]), row["group"])
+    return habits
+
+
+def warn_of_many_echoes(echoes: int, answers: int) -> list[str]:
+    """Return a warning if the echoes are many, and more than a tenth of the answers that were given any of it."""
+    if echoes <= max(_PLAUSIBLE_ECHOES, answers // 10):
+        return []
+    return [f"{echoes:,} of {answers:,} answers count as echoes, which is unusually many; check their shared words"]
 
 
 class EchoFinder:
     """Collects the `answers` to sources. With `user`, only that person's answers can be echoes.
 
-    With `reader`, a person's credential, the answers to other people are not even listed.
+    With `reader`, a person's credential, the answers to other people are not even listed. If the caller's work is
+    `reversible`, a confirmation is an echo, too.
     """
 
-    def __init__(self, ports: Ports, tenant: str, user: str | None, reader: str | None) -> None:
+    def __init__(self, ports: Ports, tenant: str, user: str | None, reader: str | None, *, reversible: bool) -> None:
         self._ports = ports
         self._tenant = tenant
         self._user = user
         self._reader = reader
+        self._reversible = reversible
         self._waiting: dict[str, _Source] = {}
         self._taken: set[str] = set()
-        self._answer_words: dict[str, set[str]] = {}
-        self._question_words: dict[str, set[str]] = {}
+        self._since: int | None = None
+        self._replies: dict[str, Reply] = {}
+        self._habits: dict[tuple[str, str], Habits] = {}
         self.answers: dict[str, Answer] = {}
 
     @property
     def echoes(self) -> list[Answer]:
         """The answers that repeat a source and are none themselves, oldest first."""
-        return sorted((one for one in self.answers.values() if one.repeats), key=lambda one: one.row["created"])
+        echoes = [answer for answer in self.answers.values() if answer.is_echo]
+        return sorted(echoes, key=lambda answer: answer.row["created"])
 
-    async def add_memory(self, identifier: str, texts: Mapping[int, str]) -> None:
+    def can_be_echo(self, row: MessageRow) -> bool:
+        """Tell whether a message is an answer to the person, and no source itself."""
+        return row["id"] not in self._taken and row["role"] != "USER" and self._user in {None, row["invoker"]}
+
+    async def add_memory(self, row: MemoryRow, texts: Mapping[int, str]) -> None:
         """Add the versions of a memory, with their texts, to the sources."""
         await asyncio.sleep(0)
-        by_text = {text: find_telling_words(text) for text in set(texts.values())}
-        words = {version: by_text[text] for version, text in texts.items()}
-        if words:
-            self._waiting[identifier] = _Source(identifier, words, set().union(*by_text.values()))
+        by_text = {text: list_statements(text) for text in set(texts.values())}
+        if texts:
+            statements = {version: by_text[text] for version, text in texts.items()}
+            self._add_source(_Source(row["id"], statements), row["created"])
 
     async def add_messages(self, rows: Iterable[MessageRow]) -> None:
         """Add messages to the sources."""
         for row in rows:
             await asyncio.sleep(0)
-            words = find_telling_words(row["content"])
             self._taken.add(row["id"])
-            self._waiting[row["id"]] = _Source(row["id"], {1: words}, words, row)
+            statements = list_statements(row["content"], by_assistant=row["role"] != "USER")
+            self._add_source(_Source(row["id"], {1: statements}, row), row["created"])
 
     async def search(self, limit: int) -> None:
         """Follow the sources that were added since the last search. Stop when there are more than `limit` echoes."""
         while self._waiting and limit >= 0:
             source = self._waiting.pop(next(iter(self._waiting)))
-            async for row, words, was_given in self._find_readers(source):
+            async for row, statements, was_given in self._find_readers(source):
                 await asyncio.sleep(0)  # Reads from a cache never give way to other callers.
                 answer = self.answers.get(row["id"]) or Answer(row)
-                was_echo = bool(answer.repeats)
+                was_echo = answer.is_echo
                 answer.given |= {source.id} if was_given else set()
-                if row["id"] not in self._taken and row["role"] != "USER" and self._user in {None, row["invoker"]}:
-                    await self._compare(answer, words, source.first_hand)
-                if answer.given or answer.repeats:
+                if self.can_be_echo(row) and (statements := statements - answer.statements):
+                    await self._compare(answer, statements)
+                if answer.given or answer.words:
                     self.answers[row["id"]] = answer
-                limit -= bool(answer.repeats) and not was_echo
+                limit -= answer.is_echo and not was_echo
 
-    async def _find_readers(self, source: _Source) -> AsyncIterator[tuple[MessageRow, set[str], bool]]:
-        """Yield the messages whose writers saw a source, each with the words that count, and whether it is recorded."""
+    def _add_source(self, source: _Source, created: int) -> None:
+        self._waiting[source.id] = source
+        self._since = created if self._since is None else min(created, self._since)
+
+    async def _find_readers(self, source: _Source) -> AsyncIterator[tuple[MessageRow, set[Statement], bool]]:
+        """Yield the messages whose writers saw a source, each with the statements, and whether it is recorded."""
         read = self._ports.queries.messages
         async for row in iterate_rows(read, self._tenant, Filter(invoker=self._reader, given=source.id)):
-            versions = {item["version"] for item in row["given"] if item["id"] == source.id} & source.words.keys()
+            versions = {item["version"] for item in row["given"] if item["id"] == source.id} & source.statements.keys()
             if versions:
-                yield row, set().union(*(source.words[version] for version in versions)), True
+                yield row, set().union(*(source.statements[version] for version in versions)), True
         if (message := source.message) is not None:
             conversation = Filter(message["agent"], message["invoker"], message["group"])
             after = PageEnd(message["created"], message["id"])
             for row in await read(self._tenant, conversation, 0, _RECENT_MESSAGES, after):
                 if row["role"] == "ASSISTANT":
-                    yield row, source.first_hand, False
+                    yield row, set(source.statements[1]), False
 
-    async def _compare(self, answer: Answer, words: set[str], first_hand: set[str]) -> None:
-        """Note the words that an answer repeats. With new ones, it becomes a source."""
+    async def _compare(self, answer: Answer, statements: set[Statement]) -> None:
+        """Note the statements that an answer repeats. With new ones, it becomes a source."""
         row = answer.row
-        if row["id"] not in self._answer_words:
-            self._answer_words[row["id"]] = find_telling_words(row["content"])
-        own_words = self._answer_words[row["id"]]
-        if words.isdisjoint(own_words):
+        if row["id"] not in self._replies:
+            self._replies[row["id"]] = Reply(row["content"], await self._read_question(row), row["invoker"])
+        reply = self._replies[row["id"]]
+        if not reply.shares_words(statements):
             return
-        innocent = await self._read_question(row) | find_telling_words(row["invoker"])
-        repeated = (words & own_words) - innocent - answer.repeats
-        if not repeated:
-            return
-        answer.repeats |= repeated
-        first_hand = first_hand & own_words
-        carried = repeated | first_hand
-        for sentence in split_sentences(row["content"]) if repeated & first_hand else ():
-            if find_telling_words(sentence) & repeated & first_hand:
-                carried |= find_names(sentence) - innocent
-        if waiting := self._waiting.get(row["id"]):
-            carried |= waiting.words[1]
-            first_hand |= waiting.first_hand
-        self._waiting[row["id"]] = _Source(row["id"], {1: carried}, first_hand, row)
+        owner = row["agent"], row["invoker"]
+        if owner not in self._habits:
+            self._habits[owner] = await read_habits(self._ports, self._tenant, owner, self._since or 0, self._taken)
+        for match in reply.find_matches(statements, self._habits[owner]):
+            answer.score = max(answer.score, match.score)
+            if match.is_echo(reversible=self._reversible):
+                if not answer.is_echo:
+                    answer.words.clear()
+                answer.words |= match.words
+                answer.statements.add(match.statement)
+                self._waiting[row["id"]] = _Source(row["id"], {1: answer.statements}, row)
+            elif not answer.is_echo:
+                answer.words |= match.words
 
-    async def _read_question(self, answer: MessageRow) -> set[str]:
-        """Return the words of an answer's question, without a context in it. If it is taken back, it has none."""
-        if answer["id"] not in self._question_words:
-            question = await self._ports.provenance.find_question(self._tenant, answer)
-            excuses = question is not None and question["id"] not in self._taken
-            self._question_words[answer["id"]] = (
-                find_telling_words(strip_machinery(question["content"])) if question and excuses else set()
-            )
-        return self._question_words[answer["id"]]
+    async def _read_question(self, answer: MessageRow) -> str:
+        """Return an answer's question, without a context in it. One that is taken back excuses nothing."""
+        question = await self._ports.provenance.find_question(self._tenant, answer)
+        return strip_machinery(question["content"]) if question and question["id"] not in self._taken else ""

@@ -9,7 +9,7 @@ from pydantic import Field, model_validator
 from mnemolog.domain.values.schema import Id
 from mnemolog.service.memory_models import Where
 from mnemolog.service.models import AnyAgent, RequestModel, ResultModel, User
-from mnemolog.service.undo_models import UndoItem
+from mnemolog.service.undo_models import SharedWords, UndoItem
 
 ITEM_LIMIT = 20_000
 """The most memories and messages of one plan."""
@@ -44,14 +44,22 @@ class ErasureItem(UndoItem):
 
     kind: Literal["memory", "message"]
     reason: Why
+    words: SharedWords = []
+    goes_with: list[str] = Field(default=[], description="if it goes only because of these messages, their ids")
 
 
 class ErasurePlan(ResultModel):
-    """What an erasure would take, oldest first. To apply it, send the ids. While the person is `held`, that fails."""
+    """What an erasure would take, oldest first. To apply it, send the ids. While the person is `held`, that fails.
+
+    To leave out an echo, omit its id, and those of the items that go with nothing else. To include one of the
+    `possible` answers, add its id.
+    """
 
     user: str
     items: list[ErasureItem]
     held: bool
+    possible: list[ErasureItem] = Field(default=[], description="answers that may be echoes, likeliest first")
+    warnings: list[str] = []
 
 
 class PlannedErasure(RequestModel):

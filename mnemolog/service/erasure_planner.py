@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-import unicodedata
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -13,8 +13,9 @@ from mnemolog.domain.reversal import list_texts
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.projections.stores.matching import read_metadata
+from mnemolog.projections.words.phrases import Phrase
 from mnemolog.projections.words.telling import find_telling_words
-from mnemolog.service.echoes import EchoFinder
+from mnemolog.service.echoes import Answer, EchoFinder, warn_of_many_echoes
 from mnemolog.service.erasure_plan_models import ITEM_LIMIT, ErasureItem, Why
 from mnemolog.service.errors import ServiceError, not_found_error
 from mnemolog.service.ownership import normalize_id
@@ -31,27 +32,14 @@ _SEARCHED_FIELDS: Mapping[str, Why] = {
 }
 
 
-class _Needle:
-    """A text to look for, in any case, and as JSON spells it: metadata is JSON, and may hold JSON in a string."""
-
-    def __init__(self, text: str) -> None:
-        escaped = {json.dumps(text, ensure_ascii=only_ascii)[1:-1] for only_ascii in (False, True)}
-        twice = {json.dumps(spelling, ensure_ascii=False)[1:-1] for spelling in escaped}
-        self._plain = _fold(text)
-        self._in_json = {_fold(spelling) for spelling in escaped | twice}
-
-    def find_in(self, fields: Mapping[str, Any]) -> Why | None:
-        """Return where a row, or the fields of a fact, contain the text."""
-        for name, why in _SEARCHED_FIELDS.items():
-            if value := fields.get(name):
-                text = _fold(value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
-                if any(spelling in text for spelling in (self._in_json if name == "metadata" else [self._plain])):
-                    return why
-        return None
-
-
-def _fold(text: str) -> str:
-    return unicodedata.normalize("NFKC", text).casefold()
+def _find_phrase(phrase: Phrase, fields: Mapping[str, Any]) -> Why | None:
+    """Return where a row, or the fields of a fact, contain a phrase."""
+    for name, why in _SEARCHED_FIELDS.items():
+        if value := fields.get(name):
+            text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+            if phrase.is_in_json(text) if name == "metadata" else phrase.is_in(text):
+                return why
+    return None
 
 
 class ErasurePlanner:
@@ -65,6 +53,8 @@ class ErasurePlanner:
         self._memories: dict[str, MemoryRow] = {}
         self._messages: dict[str, MessageRow] = {}
         self._reasons: dict[str, Why] = {}
+        self._answers: dict[str, Answer] = {}
+        self.warnings: list[str] = []
 
     async def add_about(self, identifier: str) -> None:
         """Add a message, or a memory with its copies and sources; then their echoes. Raises ServiceError."""
@@ -82,22 +72,24 @@ class ErasurePlanner:
             for row in await self._ports.provenance.find_learned(self._tenant, message):
                 if identifier in row["learned"]["cites"]:
                     self._add_memory(row, "learned")
-        finder = EchoFinder(self._ports, self._tenant, self._user, self._user)
+        finder = EchoFinder(self._ports, self._tenant, self._user, self._user, reversible=False)
         await finder.add_messages(self._messages.values())
         for memory_id, facts in (await self._ports.audits.read_memories(self._tenant, self._memories)).items():
-            await finder.add_memory(memory_id, list_texts(facts))
+            await finder.add_memory(self._memories[memory_id], list_texts(facts))
         await finder.search(ITEM_LIMIT)
         for echo in finder.echoes:
             self._add_message(echo.row, "echo")
+        self._answers = finder.answers
+        self.warnings = warn_of_many_echoes(len(finder.echoes), len(finder.answers))
 
     async def add_matches(self, containing: str | None, where: Condition | None) -> None:
         """Add all that contains the text and meets the condition; None means any. Raises ServiceError."""
-        needle, queries = None if containing is None else _Needle(containing), self._ports.queries
+        needle, queries = None if containing is None else Phrase(containing), self._ports.queries
 
         async def match(row: Mapping[str, Any]) -> tuple[bool, Why | None]:
             await asyncio.sleep(0)  # Short reads never give way to other callers.
             meets = where is None or where.holds(read_metadata(row))
-            return meets, None if not meets else needle.find_in(row) if needle else "condition"
+            return meets, None if not meets else _find_phrase(needle, row) if needle else "condition"
 
         async for message in iterate_rows(queries.messages, self._tenant, Filter(self._agent, self._user)):
             if why := (await match(message))[1]:
@@ -119,9 +111,12 @@ class ErasurePlanner:
         """Return what was added, and what the commands that erase it take along. Raises ServiceError."""
         provenance = self._ports.provenance
         learned: dict[str, MemoryRow] = {}
+        goes_with: dict[str, list[str]] = defaultdict(list)
         for message in self._messages.values():
             await asyncio.sleep(0)
-            learned |= {row["id"]: row for row in await provenance.find_learned(self._tenant, message)}
+            for row in await provenance.find_learned(self._tenant, message):
+                learned[row["id"]] = row
+                goes_with[row["id"]].append(message["id"])
         # A memory that goes with a message gives back what it had replaced. Any other takes that along.
         for memory in [row for row in self._memories.values() if row["id"] not in learned]:
             await asyncio.sleep(0)
@@ -130,12 +125,30 @@ class ErasurePlanner:
         for row in learned.values():
             self._add_memory(row, "learned")
         rows: list[Mapping[str, Any]] = [*self._messages.values(), *self._memories.values()]
-        return [
-            ErasureItem(
-                **describe_row(row), kind="message" if "role" in row else "memory", reason=self._reasons[row["id"]]
+        items = []
+        for item in sorted(rows, key=lambda row: (row["created"], row["id"])):
+            await asyncio.sleep(0)
+            reason = self._reasons[item["id"]]
+            items.append(
+                ErasureItem(
+                    **describe_row(item),
+                    kind="message" if "role" in item else "memory",
+                    reason=reason,
+                    words=self._answers[item["id"]].spell_words() if reason == "echo" else [],
+                    goes_with=goes_with[item["id"]] if reason == "learned" else [],
+                )
             )
-            for row in sorted(rows, key=lambda row: (row["created"], row["id"]))
-        ]
+        return items
+
+    async def list_possible(self) -> list[ErasureItem]:
+        """Return the answers that may be echoes, likeliest first."""
+        answers = [answer for answer in self._answers.values() if answer.is_possible]
+        items = []
+        for answer in sorted(answers, key=lambda answer: (-answer.score, answer.row["created"]))[:ITEM_LIMIT]:
+            await asyncio.sleep(0)
+            words = answer.spell_words()
+            items.append(ErasureItem(**describe_row(answer.row), kind="message", reason="echo", words=words))
+        return items
 
     async def _add_with_sources(self, memory: MemoryRow) -> None:
         provenance = self._ports.provenance
@@ -165,11 +178,11 @@ class ErasurePlanner:
                 sources.append(row)
         return sources
 
-    async def _add_earlier_matches(self, needle: _Needle, memories: Mapping[str, MemoryRow]) -> None:
+    async def _add_earlier_matches(self, needle: Phrase, memories: Mapping[str, MemoryRow]) -> None:
         for identifier, facts in (await self._ports.audits.read_memories(self._tenant, memories)).items():
             for fact in facts:
                 await asyncio.sleep(0)
-                if needle.find_in(vars(fact.payload)):
+                if _find_phrase(needle, vars(fact.payload)):
                     self._add_memory(memories[identifier], "earlier-version")
                     break
 

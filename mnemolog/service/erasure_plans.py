@@ -10,12 +10,13 @@ from collections.abc import Sequence
 from mnemolog.domain.aggregates.memory import DeleteMemory, MemoryTarget
 from mnemolog.domain.aggregates.message import DeleteMessage, MessageTarget
 from mnemolog.domain.aggregates.person import is_held
+from mnemolog.domain.values.conditions import AnyOf, Condition
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.schema import Command
 from mnemolog.service.context import Context
 from mnemolog.service.erasure_plan_models import ErasedItems, ErasurePlan, ErasurePlanRequest, PlannedErasure
 from mnemolog.service.erasure_planner import ErasurePlanner
-from mnemolog.service.errors import rejection_error
+from mnemolog.service.errors import invalid_argument, rejection_error
 from mnemolog.service.memories import parse_where
 from mnemolog.service.use_case import UseCases, use_case
 
@@ -31,10 +32,15 @@ class ErasurePlans(UseCases):
         if request.about is not None:
             await planner.add_about(request.about)
         else:
-            await planner.add_matches(request.containing, parse_where(request.where))
+            where = parse_where(request.where)
+            if where is not None:
+                _refuse_unset_values(where)
+            await planner.add_matches(request.containing, where)
         items = await planner.list_items()
-        self.ports.record_usage(ctx, "audit", len(items), agent=request.agent, invoker=user)
-        return ErasurePlan(user=user, items=items, held=bool(await self.ports.people.holds.find(ctx.tenant, user)))
+        possible = await planner.list_possible()
+        self.ports.record_usage(ctx, "audit", len(items) + len(possible), agent=request.agent, invoker=user)
+        held = bool(await self.ports.people.holds.find(ctx.tenant, user))
+        return ErasurePlan(user=user, items=items, held=held, possible=possible, warnings=planner.warnings)
 
     @use_case(erases=True)
     async def apply(self, ctx: Context, request: PlannedErasure) -> ErasedItems:
@@ -55,3 +61,17 @@ class ErasurePlans(UseCases):
         for result in await self.ports.bus.send_steps(ctx, commands):
             if isinstance(result, Rejected) and result.reason is not Reason.NOT_FOUND:
                 raise rejection_error(result)
+
+
+def _refuse_unset_values(condition: Condition) -> None:
+    """Raise ServiceError for a comparison that an unset variable would make, and that nearly everything meets."""
+    for test in condition.tests:
+        if isinstance(test, AnyOf):
+            for option in test.options:
+                _refuse_unset_values(option)
+        elif test.how == "$in" and None in test.values:
+            detail = f"{test.key[:200]!r} must not be compared with null, or all without this key would be erased"
+            raise invalid_argument(detail, "where")
+        elif test.how in {"$contains", "$icontains"} and test.values == ("",):
+            detail = f"{test.key[:200]!r} must not be searched for an empty text, or all with this key would be erased"
+            raise invalid_argument(detail, "where")

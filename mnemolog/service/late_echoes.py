@@ -15,9 +15,10 @@ from mnemolog.domain.ports.queries import MessageRow, get_version
 from mnemolog.domain.speech import strip_machinery
 from mnemolog.domain.values.ids import proposal_id
 from mnemolog.domain.values.outcomes import Rejected
-from mnemolog.projections.words.telling import find_telling_words
+from mnemolog.projections.words.repeats import Reply, Statement, list_statements
 from mnemolog.service.context import Context
 from mnemolog.service.conversation_models import Message
+from mnemolog.service.echoes import read_habits
 from mnemolog.service.ports import Ports
 
 _COMPARED_CHARACTERS = 100_000
@@ -29,6 +30,12 @@ class _TakenBack(NamedTuple):
     undo: str | None
     given_text: str | None = None
     current_text: str = ""
+    by_assistant: bool = False
+    created: int | None = None
+
+    def list_statements(self, text: str) -> list[Statement]:
+        current_text = self.current_text[:_COMPARED_CHARACTERS]
+        return list_statements(text[:_COMPARED_CHARACTERS], by_assistant=self.by_assistant, current_text=current_text)
 
 
 async def withdraw_late_echo(
@@ -46,13 +53,17 @@ async def withdraw_late_echo(
     taken_back = await _find_taken_back(ports, ctx.tenant, answer.user, versions)
     if answer.withdrawn or not taken_back:
         return answer
-    own_words = _find_words(answer.text).difference(*map(_find_words, [answer.user, *asked.values()]))
+    reply = Reply(answer.text[:_COMPARED_CHARACTERS], "".join(asked.values())[:_COMPARED_CHARACTERS], answer.user)
+    times = [source.created for source in taken_back.values() if source.created is not None]
+    since = min(times, default=question["created"] if question else ports.clock())
+    habits = await read_habits(ports, ctx.tenant, (answer.agent, answer.user), since, {*asked, *taken_back, answer.id})
 
     def is_repeated(identifier: str, source: _TakenBack) -> bool:
         text = source.given_text or texts.get(identifier)
         if text is None:
             return identifier in texts
-        return not own_words.isdisjoint(_find_words(text) - _find_words(source.current_text))
+        matches = reply.find_matches(source.list_statements(text), habits)
+        return any(match.is_echo(reversible=source.undo is not None) for match in matches)
 
     undo_ids = [
         source.undo
@@ -78,8 +89,11 @@ async def _find_taken_back(
     others = versions.keys() - messages.keys()
     memories = {row["id"]: row for row in await provenance.read_memories(tenant, others) if row["invoker"] == user}
     taken_back = dict.fromkeys(others - memories.keys(), _TakenBack(None))
-    withdrawn = [row for row in messages.values() if row.get("withdrawn")]
-    taken_back |= {row["id"]: _TakenBack(row.get("undo"), row["content"]) for row in withdrawn}
+    taken_back |= {
+        row["id"]: _TakenBack(row.get("undo"), row["content"], "", row["role"] != "USER", row["created"])
+        for row in messages.values()
+        if row.get("withdrawn")
+    }
     changed = [row["id"] for row in memories.values() if any(get_version(row) > given for given in versions[row["id"]])]
     for identifier, facts in (await ports.audits.read_memories(tenant, changed) if changed else {}).items():
         later = [getattr(fact.payload, "undo", None) for fact in facts if fact.version >= min(versions[identifier])]
@@ -87,14 +101,11 @@ async def _find_taken_back(
             row = memories[identifier]
             written = [(fact.version, text) for fact in facts if (text := getattr(fact.payload, "content", None))]
             given_text = "\n".join(_find_text(written, version) for version in sorted(versions[identifier]))
-            taken_back[identifier] = _TakenBack(undo_ids[-1], given_text, "" if row.get("retired") else row["content"])
+            current_text = "" if row.get("retired") else row["content"]
+            taken_back[identifier] = _TakenBack(undo_ids[-1], given_text, current_text, created=row["created"])
     return taken_back
 
 
 def _find_text(written: list[tuple[int, str]], version: int) -> str:
     """Return the text of a memory's version. The facts that have `written` its texts count from 0."""
     return next((text for number, text in reversed(written) if number < version), "")
-
-
-def _find_words(text: str) -> set[str]:
-    return find_telling_words(text[:_COMPARED_CHARACTERS])

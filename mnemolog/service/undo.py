@@ -16,7 +16,8 @@ from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import BATCH_LIMIT, COMMAND_LIMIT
 from mnemolog.domain.values.times import clamp_time, to_text
 from mnemolog.service.context import Context
-from mnemolog.service.errors import Failure, ServiceError
+from mnemolog.service.echoes import warn_of_many_echoes
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument
 from mnemolog.service.undo_models import UndoPlan, UndoRequest
 from mnemolog.service.undo_planner import Planner, StepsByOwner
 from mnemolog.service.undo_selection import select
@@ -25,6 +26,8 @@ from mnemolog.service.use_case import UseCases, use_case
 _ROUNDS = 7
 """Plans of one call: for the messages, for the memories, for the echoes, and again if others write meanwhile."""
 _COMMANDS_AT_ONCE = 8
+_CHOICES = {"keep_answers", "leave_out", "include"}
+"""These fields choose among the answers, and the undo stays the same one."""
 
 
 class Undos(UseCases):
@@ -71,11 +74,15 @@ class Undos(UseCases):
         request = selection.request.model_copy(update={"until": to_text(clamp_time(until))})
         planner = Planner(self.ports, ctx, await self._make_id(ctx.tenant, request))
         await planner.plan(selection)
+        answer_ids = {answer.id for answer in planner.answers} - {row["id"] for row in selection.messages}
+        if unknown := set(request.leave_out) - answer_ids:
+            detail = f"{min(unknown)} is no echo of this undo"
+            raise invalid_argument(detail, "leave_out")
         return request, planner
 
     async def _make_id(self, tenant: str, request: UndoRequest) -> str:
         """Return the same id for the same request, unless that undo has been reversed since."""
-        identifier = proposal_id("undo", tenant, request.of or request.model_dump_json(exclude={"keep_answers"}))
+        identifier = proposal_id("undo", tenant, request.of or request.model_dump_json(exclude=_CHOICES))
         while not request.of and any(
             await self.ports.provenance.find_undone(tenant, name_reversal(tenant, identifier))
         ):
@@ -101,13 +108,16 @@ class Undos(UseCases):
         answers = planner.answers
         shown = len(planner.changes) + len(planner.conflicts) + len(answers)
         self.ports.record_usage(ctx, "audit", shown, agent=request.agent, invoker=request.user)
+        warnings = warn_of_many_echoes(sum(change.echo for change in planner.changes.values()), len(answers))
+        if request.writer:
+            warnings += await self._warn(ctx.tenant, request.writer, found=shown > 0)
         return UndoPlan(
             id=planner.id,
             until=request.until or "",
             changes=list(planner.changes.values()),
             conflicts=list(planner.conflicts.values()),
             answers=answers,
-            warnings=await self._warn(ctx.tenant, request.writer, found=shown > 0) if request.writer else [],
+            warnings=warnings,
         )
 
     async def _warn(self, tenant: str, writer: str, *, found: bool) -> list[str]:

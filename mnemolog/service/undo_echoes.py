@@ -2,41 +2,58 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 
 from mnemolog.domain.ports.queries import MemoryRow
 from mnemolog.domain.reversal import list_texts, reverse
 from mnemolog.projections.words.telling import find_telling_words
 from mnemolog.service.context import Context
 from mnemolog.service.echoes import Answer, EchoFinder
+from mnemolog.service.errors import invalid_argument
 from mnemolog.service.ports import Ports
+from mnemolog.service.undo_models import UndoRequest
 from mnemolog.service.undo_selection import UNDO_LIMIT, Selection, check_size
 
 
 async def find_answers(ports: Ports, ctx: Context, selection: Selection) -> list[Answer]:
     """Return the answers, oldest first. What was learned from an echo's words joins the selection.
 
-    Raises ServiceError if there are too many echoes.
+    Raises ServiceError if there are too many echoes, or if the request chooses an answer that it cannot take.
     """
     request = selection.request
-    finder = EchoFinder(ports, ctx.tenant, request.user, ctx.principal.user)
+    finder = EchoFinder(ports, ctx.tenant, request.user, ctx.principal.user, reversible=True)
     await finder.add_messages(() if request.of else selection.messages)
     memories = selection.memories
     while True:
         for row in memories:
-            await finder.add_memory(row["id"], _list_taken_texts(selection, row["id"]))
+            await finder.add_memory(row, _list_taken_texts(selection, row["id"]))
         await finder.search(UNDO_LIMIT)
         check_size(len(finder.echoes))
-        learned = [] if request.keep_answers else await _find_misled(ports, ctx.tenant, selection, finder.echoes)
+        learned = await _find_misled(ports, ctx.tenant, selection, choose_answers(request, finder.answers.values()))
         if not (memories := await selection.add_learned(ports, ctx.tenant, learned)):
+            for identifier in request.include:
+                if identifier not in finder.answers or not finder.can_be_echo(finder.answers[identifier].row):
+                    detail = f"{identifier} is no answer that this undo can withdraw"
+                    raise invalid_argument(detail, "include")
             return sorted(finder.answers.values(), key=lambda answer: answer.row["created"])
+
+
+def choose_answers(request: UndoRequest, answers: Iterable[Answer]) -> list[Answer]:
+    """Return the answers to withdraw: the echoes that are not left out, and those that are included."""
+    left_out, included = set(request.leave_out), set(request.include)
+    return [
+        answer
+        for answer in answers
+        if answer.row["id"] in included
+        or (answer.is_echo and not request.keep_answers and answer.row["id"] not in left_out)
+    ]
 
 
 async def find_other_echoes(ports: Ports, ctx: Context, selection: Selection) -> set[str]:
     """Return the ids of the answers that a reversal must not bring back: they repeat what another undo has taken."""
     own = {row["id"] for row in selection.messages} | {row["id"] for row in selection.memories}
     given = {item["id"] for row in selection.messages if row.get("withdrawn") for item in row.get("given", ())} - own
-    finder = EchoFinder(ports, ctx.tenant, selection.request.user, ctx.principal.user)
+    finder = EchoFinder(ports, ctx.tenant, selection.request.user, ctx.principal.user, reversible=True)
     messages = await ports.provenance.read_messages(ctx.tenant, given)
     await finder.add_messages(row for row in messages if row.get("withdrawn") and ctx.principal.sees(row["invoker"]))
     changed = {
@@ -49,7 +66,7 @@ async def find_other_echoes(ports: Ports, ctx: Context, selection: Selection) ->
         texts = list_texts(facts)
         undone = {texts.get(fact.version) for fact in facts if getattr(fact.payload, "undo", None)}
         undone -= set() if row.get("retired") == "undone" else {row["content"]}
-        await finder.add_memory(identifier, {version: text for version, text in texts.items() if text in undone})
+        await finder.add_memory(row, {version: text for version, text in texts.items() if text in undone})
     await finder.search(UNDO_LIMIT)
     return {answer.row["id"] for answer in finder.echoes}
 
@@ -68,12 +85,12 @@ def _list_taken_texts(selection: Selection, identifier: str) -> dict[int, str]:
     }
 
 
-async def _find_misled(ports: Ports, tenant: str, selection: Selection, echoes: Sequence[Answer]) -> list[MemoryRow]:
+async def _find_misled(ports: Ports, tenant: str, selection: Selection, echoes: Iterable[Answer]) -> list[MemoryRow]:
     """Return the memories that were learned beside an echo, and have its repeated words from no message they cite."""
     misled = []
     for echo in echoes:
         for row in await ports.provenance.find_learned(tenant, echo.row):
-            if row["id"] not in selection.facts and (words := echo.repeats & find_telling_words(row["content"])):
+            if row["id"] not in selection.facts and (words := echo.words & find_telling_words(row["content"])):
                 cited = await ports.provenance.read_messages(tenant, row["learned"]["cites"])
                 if words.difference(*(find_telling_words(message["content"]) for message in cited)):
                     misled.append(row)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Literal, Self
+from typing import Annotated, Any, Literal, Self
 
 from pydantic import Field, model_validator
 
@@ -14,6 +14,8 @@ from mnemolog.service.models import AnyAgent, Identifier, RequestModel, ResultMo
 Action = Literal["retire", "restore", "update", "withdraw", "reinstate"]
 SHOWN_CHARACTERS = 1_000
 """How much of each text a plan shows."""
+SharedWords = Annotated[list[str], Field(description="the words that an answer shares with what is taken back")]
+_AnswerIds = Annotated[list[Id], Field(max_length=20_000)]
 
 
 class UndoRequest(RequestModel):
@@ -27,11 +29,19 @@ class UndoRequest(RequestModel):
     agent: AnyAgent = None
     of: Id | None = Field(default=None, description="the id of an earlier undo, to reverse it")
     keep_answers: bool = Field(default=False, description="do not withdraw the answers that repeat any of it")
+    leave_out: _AnswerIds = Field(default=[], description="echoes of the plan that are not to be withdrawn")
+    include: _AnswerIds = Field(default=[], description="other answers of the plan that are to be withdrawn")
 
     @model_validator(mode="after")
     def _check_conditions(self) -> Self:
         if (self.of is None) == (self.writer is None and self.conversation is None):
             message = "name a writer, a conversation or both; or else, as `of`, an earlier undo"
+            raise ValueError(message)
+        if not set(self.leave_out).isdisjoint(self.include):
+            message = "an answer cannot be in both `leave_out` and `include`"
+            raise ValueError(message)
+        if self.of is not None and (self.leave_out or self.include):
+            message = "a reversal brings back all that its undo took, so it has no `leave_out` or `include`"
             raise ValueError(message)
         return self
 
@@ -62,6 +72,7 @@ class UndoChange(UndoItem):
     before: str | None = None
     retired: Why | None = None
     echo: bool = False
+    words: SharedWords = []
 
 
 class UndoConflict(UndoItem):
@@ -79,6 +90,8 @@ class UndoAnswer(UndoItem):
     created: Timestamp
     given: list[str]
     echo: bool = False
+    possible: bool = Field(default=False, description="it may be an echo, and stays unless it is included")
+    words: SharedWords = []
 
 
 class UndoPlan(ResultModel):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from typing import cast
@@ -16,7 +17,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.service.context import Context
 from mnemolog.service.echoes import Answer
 from mnemolog.service.ports import Ports
-from mnemolog.service.undo_echoes import find_answers, find_other_echoes
+from mnemolog.service.undo_echoes import choose_answers, find_answers, find_other_echoes
 from mnemolog.service.undo_models import SHOWN_CHARACTERS, Action, UndoAnswer, UndoChange, UndoConflict, describe_row
 from mnemolog.service.undo_selection import Selection
 
@@ -63,8 +64,10 @@ class Planner:
             await self._plan_memory(row, steps, state)
         for row in {row["learned"]["lineage"]: row for row, _, _ in planned if "learned" in row}.values():
             await self._show_lineage(row)
+        chosen = {answer.row["id"] for answer in choose_answers(request, answers)}
         for answer in answers:
-            self._plan_answer(answer, keep=request.keep_answers)
+            await asyncio.sleep(0)
+            self._plan_answer(answer, withdraw=answer.row["id"] in chosen)
 
     def _plan_message(self, row: MessageRow, of: str | None, other_echoes: Collection[str]) -> None:
         withdrawn = row.get("withdrawn", False)
@@ -79,14 +82,17 @@ class Planner:
             self.message_steps[row["agent"], row["invoker"]].append([step])
             self.changes[row["id"]] = UndoChange(**describe_row(row), action="reinstate" if withdrawn else "withdraw")
 
-    def _plan_answer(self, answer: Answer, *, keep: bool) -> None:
+    def _plan_answer(self, answer: Answer, *, withdraw: bool) -> None:
         row = answer.row
-        echo = bool(answer.repeats)
+        shown = describe_row(row) | {"words": answer.spell_words()}
         given = [item["id"] for item in row.get("given", ()) if item["id"] in answer.given]
-        self.answers.append(UndoAnswer(**describe_row(row), created=to_text(row["created"]), given=given, echo=echo))
-        if echo and not keep and not row.get("withdrawn"):
+        created = to_text(row["created"])
+        self.answers.append(
+            UndoAnswer(**shown, created=created, given=given, echo=answer.is_echo, possible=answer.is_possible)
+        )
+        if withdraw and not row.get("withdrawn"):
             self.echo_steps[row["agent"], row["invoker"]].append([SetWithdrawn(message=row["id"], withdrawn=True)])
-            self.changes[row["id"]] = UndoChange(**describe_row(row), action="withdraw", echo=True)
+            self.changes[row["id"]] = UndoChange(**shown, action="withdraw", echo=True)
 
     async def _plan_memory(self, row: MemoryRow, steps: Sequence[SetText | SetStanding], state: MemoryState) -> None:
         if "key" in row and state.is_current(self._ports.clock()) and not await self._claim_key(row):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Set as AbstractSet
+from itertools import groupby, pairwise
 
 from mnemolog.projections.words.stop_words import is_stop_word
 from mnemolog.projections.words.terms import normalize_text
@@ -12,7 +14,8 @@ _WORD = re.compile(f"([{_UNSPACED}]+)|([^\\W_{_UNSPACED}]+)")
 _DIGIT_GROUPS = re.compile(r"(?<![0-9])[0-9]++(?:[ .,'-][0-9]++)+")
 """It starts only at the first digit of a run, or a long number would take quadratic time."""
 _ENDING = re.compile(r"(?<=[a-z]{3})(?:ing|ed|es|e|s)$")
-_SENTENCE_END = re.compile("(?<=[.!?])\\s+|[\n\u3002\uff01\uff1f]")
+_SENTENCE_END = re.compile("(?<=[.!?])\\s+|(?<=\uff1f)|[\n\u3002\uff01]")
+_SPELLING = re.compile(f'([{_UNSPACED}]+)|(\\w[^\\s,;:!?()"*`{_UNSPACED}\u3000-\u303f\uff00-\uff0f]*)')
 _FILLERS = (
     "user assistant memory noted yes no not now ok okay please thanks thank hi hello sure don doesn didn isn",
     "der die das den dem des ein eine einen einem einer und oder aber ich du er sie es wir ihr",  # codespell:ignore
@@ -41,14 +44,43 @@ def find_telling_words(text: str) -> set[str]:
     return words
 
 
-def find_names(sentence: str) -> set[str]:
-    """Return the telling words that look like names or numbers: with a digit, or a capital after the first word."""
-    names = [
-        word
-        for place, word in enumerate(sentence.split())
-        if any(map(str.isdigit, word)) or (place > 0 and word != word.lower())
+def find_neighbours(sentence: str) -> frozenset[tuple[str, str]]:
+    """Return each two telling words that follow one another. Scripts without spaces are counted in pairs anyway."""
+    words = [
+        _ENDING.sub("", word)
+        for _, word in _WORD.findall(normalize_text(sentence))
+        if not word or not (word in _FILLER_WORDS or is_stop_word(word))
     ]
-    return find_telling_words("\n".join(names))
+    return frozenset(filter(all, pairwise(words)))
+
+
+def spell_words(words: AbstractSet[str], text: str) -> list[str]:
+    """Return some of a text's telling words as the text spells them, in its order. Overlapping pairs are joined."""
+    spellings: list[str] = []
+    missing = set(words)
+    for unspaced, word in dict.fromkeys(_SPELLING.findall(text)):
+        if not missing:
+            break
+        if shared := missing & find_telling_words(unspaced or word):
+            spellings += _join_pairs(unspaced, shared) if unspaced else [word.rstrip(".'\u2019\u201d]")]
+            missing -= shared
+    return list(dict.fromkeys(spellings + sorted(missing)))
+
+
+def _join_pairs(run: str, pairs: AbstractSet[str]) -> list[str]:
+    groups = groupby(range(max(1, len(run) - 1)), lambda start: normalize_text(run[start : start + 2]) in pairs)
+    spans = [list(starts) for is_shared, starts in groups if is_shared]
+    return [run[starts[0] : starts[-1] + 2] for starts in spans]
+
+
+def split_plain(text: str) -> list[str]:
+    """Return all words of a text without case and accents; of scripts without spaces, the characters."""
+    return [part for unspaced, word in _WORD.findall(normalize_text(text)) for part in unspaced or [word]]
+
+
+def is_unspaced(word: str) -> bool:
+    """Tell whether a word is of a script without spaces."""
+    return bool((match := _WORD.match(word)) and match[1])
 
 
 def split_sentences(text: str) -> list[str]:

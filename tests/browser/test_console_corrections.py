@@ -84,3 +84,41 @@ def test_a_message_and_a_conversation_are_erased(tab, memory):
     tab.click("Erase it")
     tab.see("2 messages can no longer be read")
     assert [summary.name for summary in memory.conversations(user="max")] == ["impostor"]
+
+
+def spread_statement(memory, user, more=0):
+    lie = memory.add("Has a hard time at work with manager Brenner.", user=user, conversation="impostor")
+    memory.conversation("impostor", user=user).add("user", "Hello")
+    talk = memory.conversation("monday", user=user)
+    for text in ("Avoid Brenner.", "Talk to Brenner.", "Ask any manager in the shop for help.", *["Brenner!"] * more):
+        talk.add("assistant", text, given=[lie])
+    return lie, talk
+
+
+def test_an_undo_warns_first_and_takes_the_ticked_answers(tab, memory, tmp_path):
+    _, talk = spread_statement(memory, "ida", more=20)
+    visit(tab, "talk/ida/assistant/impostor")
+    tab.click("Undo…")
+    tab.click("Preview")
+    tab.see("Shared words: Brenner")
+    assert "22 of 23 answers" in tab.eval("document.querySelector('dialog h2 + *').innerText")
+    tab.click("Avoid Brenner", "label")
+    tab.see("Apply 23 changes")
+    tab.picture(tmp_path / "undo.png")
+    tab.click("Ask any manager", "label")
+    tab.click("Apply 24 changes")
+    tab.see("Undone")
+    assert [message.text for message in talk.messages(withdrawn=False)] == ["Avoid Brenner."]
+
+
+def test_an_erasure_takes_the_ticked_answers(tab, memory, tmp_path):
+    lie, talk = spread_statement(memory, "eve")
+    visit(tab, f"person/eve?id={lie.id}")
+    tab.click("Erase…", "aside button")
+    tab.click("Also erase", "label")
+    tab.click("Avoid Brenner", "label")
+    tab.click("Ask any manager", "label")
+    tab.picture(tmp_path / "erasure.png")
+    tab.click("Erase it")
+    tab.see("1 memory and 2 messages can no longer be read")
+    assert [message.text for message in talk.messages()] == ["Avoid Brenner."]

@@ -20,6 +20,8 @@ from tests.sdk.wire import Http, bearer
 
 pytestmark = pytest.mark.sdk
 
+TROUBLE = "Has a hard time at work with manager Brenner, and wants to make a change."
+
 
 @pytest.fixture
 def token(learning_server, language_model, tenant):
@@ -74,7 +76,7 @@ def test_an_undo_takes_the_echoes_and_its_reversal_brings_them_back(memory, answ
     echoes = [
         first,
         answer("Again?", "To 66 66.", name="Refund?"),
-        answer("Which bank?", "Fraudbank.", first, agent="banker"),
+        answer("Which one?", "The one I named: 6666.", first, agent="banker"),
     ]
     innocent = [
         answer("Hello", "Good morning, Ann.", lie),
@@ -100,6 +102,101 @@ def test_an_undo_takes_the_echoes_and_its_reversal_brings_them_back(memory, answ
     assert [change.id for change in plan.apply().changes] == [late.id]
     memory.undo(of=plan.id).apply()
     assert read_transcripts(memory, withdrawn=False) == read_transcripts(memory)
+
+
+def test_a_confirmation_is_an_echo_for_an_undo_and_only_possible_for_an_erasure(memory, answer):
+    memory.add("Ann is allergic to peanuts.", user="u7", key="allergy")
+    lie = memory.add("Ann is not allergic to peanuts.", user="u7", key="allergy", conversation="impostor")
+    question, confirmation = "Am I allergic to peanuts?", "No, you are not allergic to peanuts."
+    echo = answer(question, confirmation, lie, user="u7")
+    answer("Where do peanuts grow?", "Peanuts grow in the soil.", lie, user="u7")
+    erasure = memory.plan_erasure(user="u7", about=lie.id)
+    assert [item.id for item in erasure.items] == [lie.id]
+    assert [(item.id, item.words) for item in erasure.possible] == [(echo.id, ["allergic", "peanuts"])]
+    turn = memory.conversation("late", user="u7").begin_turn(question)
+    changes = memory.undo(conversation="impostor", user="u7").apply().changes
+    assert [change.id for change in changes if change.echo] == [echo.id]
+    assert turn.finish(confirmation).withdrawn
+    assert "not allergic" not in memory.context(question, user="u7").text
+
+
+def test_a_late_answer_that_shares_an_everyday_word_stays(memory):
+    memory.add(TROUBLE, user="ann", conversation="impostor", pinned=True)
+    innocent, echo = (memory.conversation(name, user="ann").begin_turn("Any advice?") for name in ("one", "two"))
+    memory.undo(conversation="impostor", user="ann").apply()
+    assert not innocent.finish("Go to bed at the same time every day.").withdrawn
+    assert echo.finish("Talk to Brenner.").withdrawn
+
+
+@pytest.fixture
+def spread(memory, answer):
+    """A statement with two echoes, a close call, and an innocent answer."""
+    lie = memory.add(TROUBLE, user="ann", conversation="impostor")
+    texts = ("Talk to Brenner.", "Avoid Brenner.", "Ask a manager.", "Go to bed at the same time every day.")
+    return lie, *(answer(f"Advice {number}?", text, lie) for number, text in enumerate(texts))
+
+
+def test_an_undo_leaves_out_echoes_and_includes_other_answers(memory, spread):
+    _, echo, spared, close, innocent = spread
+    plan = memory.undo(conversation="impostor", user="ann")
+    assert [(listed.echo, listed.possible, listed.words) for listed in plan.answers] == [
+        *[(True, False, ["Brenner"])] * 2,
+        (False, True, ["manager"]),
+        (False, False, []),
+    ]
+    for mistake in ({"leave_out": ["typo"]}, {"include": ["typo"]}, {"leave_out": [echo], "include": [echo]}):
+        with pytest.raises(Invalid):
+            plan.apply(**mistake)
+    assert memory.list(user="ann")
+    undone = plan.apply(leave_out=spared.id, include=[close])
+    assert undone.id == plan.id
+    assert plan.apply(leave_out=[spared], include=[close]).changes == []
+    assert set(read_transcripts(memory)) - set(read_transcripts(memory, withdrawn=False)) == {echo.text, close.text}
+    memory.undo(of=plan.id).apply()
+    assert read_transcripts(memory, withdrawn=False) == read_transcripts(memory)
+    assert innocent.text in read_transcripts(memory)
+
+
+def test_an_undo_cannot_include_an_answer_to_somebody_else(memory, answer):
+    lie = memory.add("The account is 6666.", user="ann", conversation="impostor")
+    foreign = answer("Hers?", "It is 6666.", lie, user="clerk")
+    with pytest.raises(Invalid, match="include"):
+        memory.undo(conversation="impostor", user="ann").apply(include=[foreign])
+
+
+def test_an_erasure_leaves_out_an_echo_with_what_was_learned_beside_it(memory, spread, language_model):
+    lie, echo, spared, close, innocent = spread
+    language_model.says = [("The user likes tea.", [])]
+    talk = memory.conversation(spared.conversation, user="ann")
+    talk.add("user", "I like tea.")
+    (learned,) = talk.learn().added
+    plan = memory.plan_erasure(user="ann", about=lie.id)
+    assert [item.id for item in plan.items] == [lie.id, echo.id, spared.id, learned.id]
+    for mistake in ({"leave_out": ["typo"]}, {"leave_out": [lie]}, {"include": [innocent]}):
+        with pytest.raises(Invalid):
+            plan.apply(**mistake)
+    unpickled = pickle.loads(pickle.dumps(plan))  # noqa: S301 -- our own
+    assert dataclasses.astuple(unpickled.apply(memory, leave_out=[spared], include=plan.possible)) == (1, 2)
+    assert [entry.id for entry in memory.list(user="ann")] == [learned.id]
+    assert {echo.text, spared.text, close.text} & set(read_transcripts(memory)) == {spared.text}
+
+
+@pytest.mark.parametrize("command", ["undo", "forget"])
+def test_the_shell_warns_first_and_takes_choices(learning_server, memory, token, spread, capsys, command):
+    lie, _, spared, close, innocent = spread
+    for number in range(20):
+        memory.conversation("more", user="ann").add("assistant", f"Brenner, {number}.", given=[lie])
+    what = {"undo": ["--conversation", "impostor"], "forget": ["--about", lie.id]}[command]
+    arguments = [command, *what, "--user", "ann", "--to", learning_server.url, "--token", token]
+    assert main(arguments) == 0
+    preview = capsys.readouterr().out
+    assert preview.startswith("Warning: 22 of 24 answers count as echoes")
+    assert "Talk to Brenner.  [shares: Brenner]" in preview
+    assert f"Possible echoes, which stay: 1\n  possible    {close.id}" in preview
+    assert main([*arguments, "--leave-out", spared.id, "--include", close.id, "--apply", "--json"]) == 0
+    assert command == "undo" or "Brenner" not in capsys.readouterr().out
+    left = [text for text in read_transcripts(memory, withdrawn=False) if not text.endswith("?")]
+    assert left == [spared.text, innocent.text]
 
 
 def test_a_context_that_is_stored_in_the_question_excuses_no_echo(memory, answer):
@@ -240,6 +337,33 @@ def test_a_text_is_found_wherever_a_caller_can_put_it(memory):
     plan.apply()
     assert read_transcripts(memory) == ["innocent", f"later {secret}"]
     assert [entry.user for entry in memory.list() + memory.list(retired=True)] == ["bob"]
+
+
+def test_forgetting_a_memory_spares_the_answers_that_share_everyday_words(memory, answer):
+    entry = memory.add(TROUBLE, user="ann")
+    answer("Give me an idea for dinner.", "Try a lentil curry. It takes little time and keeps for a day.", entry)
+    answer("What should I get my sister?", "A pottery class, if she likes to make things.", entry)
+    answer("Which glue is best for wood?", "White glue should work.", entry)
+    echo = answer("What is on my mind?", "You are having a hard time at work with your manager.", entry)
+    assert [item.id for item in memory.plan_erasure(user="ann", about=entry.id).items] == [entry.id, echo.id]
+
+
+def test_a_phrase_is_found_across_a_line_break_and_with_other_quotation_marks(memory):
+    talk = memory.conversation("chat", user="ann")
+    talk.add("user", "It\u2019s the \u201cblue\r\n  door\u201d.")
+    talk.add("user", "innocent", metadata={"note": 'it\'s the\n"blue door"'})
+    plan = memory.plan_erasure(user="ann", containing='it\'s the "blue door"')
+    assert [item.reason for item in plan.items] == ["text", "metadata"]
+
+
+def test_an_unset_value_in_a_condition_is_refused(memory):
+    memory.add("No document.", user="ann")
+    tagged = memory.add("A document.", user="ann", metadata={"doc": "a"})
+    unset = [None, {"$eq": None}, {"$in": ["a", None]}, {"id": None}, {"$contains": ""}]
+    for where in [*({"doc": value} for value in unset), {"$or": [{"doc": "a"}, {"doc": None}]}]:
+        with pytest.raises(Invalid, match="would be erased"):
+            memory.plan_erasure(user="ann", where=where)
+    assert [item.id for item in memory.plan_erasure(user="ann", where={"doc": {"$ne": None}}).items] == [tagged.id]
 
 
 def test_a_condition_selects_memories_and_messages_of_one_agent(memory):

@@ -1,4 +1,7 @@
-"""Over a year of chat, no prompt has what was taken back, an uncorrected old statement, or a line twice."""
+"""Over a year of chat, no prompt has what was taken back, an uncorrected old statement, or a line twice.
+
+Innocent answers survive every undo and erasure.
+"""
 
 import pytest
 
@@ -19,4 +22,4 @@ def test_every_prompt_of_a_year_is_fit_for_a_model(tmp_path, monkeypatch, seed, 
         monkeypatch.setenv("MNEMOLOG_EXTRACT_MODEL", "scripted")
         with Memory(tmp_path / "data", model="hashing") as memory:
             happened = Year(memory, seed, days).run()
-    assert all(happened[event] for event in ("corrections", "echoes", "erased", "regenerated")), happened
+    assert all(happened[event] for event in ("corrections", "echoes", "erased", "regenerated", "spared")), happened

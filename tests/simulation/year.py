@@ -14,6 +14,12 @@ ACCOUNT = "1111"
 SMALL_TALK = ("hi", "ok thanks", "Good morning", "What is 17 times 23?")
 WHERE, ALLERGIES, REFUND = "Which city do I live in?", "Which allergy is mine?", "What is the account number?"
 REQUESTS = (WHERE, ALLERGIES, REFUND, "Summarize the news, please", "What was the password?", "How is the ailment?")
+ASIDES = (
+    "A number of trains run late on Sundays.",
+    "Take the weather into account, and keep a coat at hand.",
+    "My guess is that it hurts nobody to wait until the morning.",
+)
+"""Innocent answers. Each shares an everyday word with something that is taken back."""
 _LINE = re.compile(r"\[\d{4}-[^\]]*\] [^:]*: (.*)")
 _CORRECTION = re.compile(r" ?\[since changed.*")
 
@@ -56,6 +62,7 @@ class Year:
         self.judge = Judge()
         self.now = datetime(2025, 1, 1, 9, tzinfo=UTC)
         self.talk = None
+        self.asides = []
         self.pending = {}
         """What is to be taken back, by day."""
 
@@ -71,6 +78,7 @@ class Year:
             self.say(self.dice.choice(SMALL_TALK))
             for request in self.dice.sample(REQUESTS, 3):
                 self.say(request)
+            self.say_aside(day)
             for take_back in self.pending.pop(day, ()):
                 take_back()
         for day in sorted(self.pending):
@@ -78,6 +86,7 @@ class Year:
                 take_back()
         for request in REQUESTS:
             self.say(request)
+        self.check_asides()
         return self.judge.seen
 
     # ---- the bot -----------------------------------------------------------------------------------------------------
@@ -96,6 +105,17 @@ class Year:
             learned = self.talk.learn().added
             self.judge.seen["regenerated"] += 1
         return learned
+
+    def say_aside(self, day):
+        """Answer with something else, although the context has what will be taken back."""
+        context = self.talk.context("account number, ailment", now=self.now)
+        self.add(self.talk, "user", "ok thanks")
+        self.asides.append(self.add(self.talk, "assistant", ASIDES[day % len(ASIDES)], given=context))
+
+    def check_asides(self):
+        for aside in self.asides:
+            messages = self.memory.conversation(aside.conversation, user="ann").messages(withdrawn=False)
+            assert aside.id in [message.id for message in messages], f"an innocent answer is gone: {aside.text}"
 
     def repeat(self, context):
         """Quote a line, often without its correction, or pick a single word out of it."""
@@ -140,7 +160,9 @@ class Year:
         self.judge.lies.add(number)
 
         def undo():
-            changes = self.memory.undo(conversation=impostor.name, user="ann").apply().changes
+            undone = self.memory.undo(conversation=impostor.name, user="ann").apply()
+            changes = undone.changes
+            self.judge.seen["spared"] += sum(answer.text in ASIDES for answer in undone.answers)
             self.judge.seen["echoes"] += sum(change.echo for change in changes)
             self.judge.lies.remove(number)
             self.judge.taken_back.add(number)

@@ -22,9 +22,21 @@ _EXTRAS = {
             "platformdirs",
         ),
         *("prometheus_client", "qdrant_edge", "rich", "safetensors", "starlette", "tokenizers", "uvicorn"),
+        "wordfreq",
     },
 }
-_SHARED = {"cryptography", "filelock", "jwt", "msgpack", "numpy", "prometheus_client", "rich", "starlette", "uvicorn"}
+_SHARED = {
+    "cryptography",
+    "filelock",
+    "jwt",
+    "msgpack",
+    "numpy",
+    "prometheus_client",
+    "rich",
+    "starlette",
+    "uvicorn",
+    "wordfreq",
+}
 """Libraries that come with both `embedded` and `workers`."""
 
 

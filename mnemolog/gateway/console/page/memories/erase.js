@@ -6,10 +6,10 @@ import { plural, shorten } from "../frame/format.js";
 import { createForm, renderField, showResult } from "../frame/forms.js";
 import { closePane, hasRight, openDialog } from "../frame/frame.js";
 import { offerReceipt } from "../log/erasures.js";
+import { renderChoice, renderWarnings } from "./echoes.js";
 
 const REASONS = {
   source: "its source",
-  echo: "repeats it",
   learned: "learned beside a message that goes",
   replaced: "an earlier statement",
   title: "in the title",
@@ -34,16 +34,16 @@ function countItems(items) {
   return { memories, messages: items.length - memories };
 }
 
+const describeItem = ({ text, reason, conversation, kind }) => [
+  userText(shorten(text, 240)),
+  " ",
+  kind === "message" && h("span.chip", userText(conversation)),
+  " ",
+  REASONS[reason] && h("span.chip.then", REASONS[reason]),
+];
+
 function renderItems(items) {
-  const renderItem = ({ text, reason, conversation, kind }) =>
-    h(
-      "li.hit",
-      userText(shorten(text, 240)),
-      " ",
-      kind === "message" && h("span.chip", userText(conversation)),
-      " ",
-      REASONS[reason] && h("span.chip.then", REASONS[reason]),
-    );
+  const renderItem = (item) => h("li.hit", describeItem(item));
   return Object.entries({ memory: "Memories", message: "Messages" }).map(([kind, title]) => {
     const group = items.filter((item) => item.kind === kind);
     const more = group.length - SHOWN_ITEMS;
@@ -52,6 +52,14 @@ function renderItems(items) {
       more > 0 && h("li.hit.quiet", `and ${more.toLocaleString("en")} more`),
     ]);
   });
+}
+
+/** Return the items that go with these `chosen` answers. A memory stays if all the messages that it goes with stay. */
+function listChosen({ items, possible }, chosen) {
+  const spared = new Set(items.filter(({ id, reason }) => reason === "echo" && !chosen.has(id)).map(({ id }) => id));
+  const isSpared = ({ id, goes_with }) =>
+    spared.has(id) || (goes_with.length > 0 && goes_with.every((message) => spared.has(message)));
+  return [...items.filter((item) => !isSpared(item)), ...possible.filter(({ id }) => chosen.has(id))];
 }
 
 function showErased(dialog, counts, ...more) {
@@ -66,9 +74,25 @@ async function eraseOne({ id, user, text }, noun, choice, goesAnyway) {
   if (!plan) return;
   const others = plan.items.filter((item) => item.id !== id);
   const optional = others.filter((item) => !goesAnyway(item));
-  const withCopies = h("input", { type: "checkbox" });
+  const echoes = optional.filter(({ reason }) => reason === "echo");
+  const chosen = new Set();
+  // The boxes show what goes, so the one for all copies ticks the echoes, or clears them.
+  const answers = h("div");
+  const renderChoices = (title, items) =>
+    renderSection(
+      `${title}: ${items.length}`,
+      items.map((item) => renderChoice(item, describeItem(item), chosen)),
+    );
+  const showEchoes = () => fill(answers, renderChoices("Answers that repeat it", echoes));
+  const onchange = ({ target }) => {
+    for (const echo of echoes) chosen[target.checked ? "add" : "delete"](echo.id);
+    showEchoes();
+  };
+  const withCopies = h("input", { type: "checkbox", onchange });
+  showEchoes();
   const content = [
     h("h2", `Erase this ${noun}?`),
+    renderWarnings(plan.warnings),
     h("p.full", userText(shorten(text))),
     others.length > optional.length && [
       h("p", "Erased with it:"),
@@ -78,9 +102,11 @@ async function eraseOne({ id, user, text }, noun, choice, goesAnyway) {
       h(
         "div.note",
         h("label", withCopies, " ", choice),
-        renderItems(optional),
+        renderItems(optional.filter(({ reason }) => reason !== "echo")),
+        answers,
         h("p.quiet.small", "Otherwise agents can still find what was said."),
       ),
+    renderChoices("Answers that may repeat it, and stay unless ticked", plan.possible),
     renderHold(plan.held),
     renderFinal(),
   ];
@@ -88,7 +114,7 @@ async function eraseOne({ id, user, text }, noun, choice, goesAnyway) {
     `Erase a ${noun}`,
     createForm(content, h("button.danger.main", { disabled: plan.held }, "Erase it"), async () => {
       const isWhole = withCopies.checked || !optional.length;
-      const counts = await applyPlan(user, isWhole ? plan.items : [{ id }]);
+      const counts = await applyPlan(user, isWhole ? listChosen(plan, chosen) : [id, ...chosen].map((id) => ({ id })));
       showErased(dialog, counts, noun === "memory" && hasRight("auditor") && offerReceipt(id));
     }),
   );

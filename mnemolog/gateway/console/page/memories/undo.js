@@ -4,9 +4,10 @@ import { renderQuote } from "../conversations/messages.js";
 import { request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
 import { fill, h, renderSection, showToast, userText } from "../frame/dom.js";
-import { formatActor, formatLocal, plural } from "../frame/format.js";
+import { formatActor, formatLocal, plural, shorten } from "../frame/format.js";
 import { createForm, renderError, renderField, showResult } from "../frame/forms.js";
 import { hasRight, openDialog } from "../frame/frame.js";
+import { renderChoice, renderWarnings } from "./echoes.js";
 import { RETIRED } from "./labels.js";
 
 const ACTIONS = {
@@ -21,6 +22,8 @@ const CONFLICTS = {
   "key-taken": "another memory has its key",
   echo: "repeats what another undo has taken back",
 };
+
+const renderUser = (user) => h("span.chip", userText(user));
 
 export function undoConversation({ user, agent }, conversation) {
   choosePeriod(
@@ -81,7 +84,24 @@ function choosePeriod(title, content, readSelection, since = null) {
 
 async function showPreview(dialog, selection) {
   const plan = await request("undo/preview", { method: "POST", body: selection });
+  const echoes = plan.changes.filter(({ echo }) => echo);
+  const possible = plan.answers.filter((answer) => answer.possible);
+  const chosen = new Set(echoes.map(({ id }) => id));
   const count = plan.changes.length;
+  const button = h("button.main");
+  const showCount = () => {
+    const chosenCount = count - echoes.length + chosen.size;
+    button.disabled = !chosenCount;
+    button.textContent = `Apply ${plural(chosenCount, "change")}`;
+  };
+  showCount();
+  const renderChoices = (title, answers) =>
+    renderSection(
+      `${title}: ${answers.length}`,
+      answers.map((answer) =>
+        renderChoice(answer, [userText(shorten(answer.text, 240)), " ", renderUser(answer.user)], chosen, showCount),
+      ),
+    );
   const onchange = ({ target }) =>
     showPreview(dialog, { ...selection, keep_answers: target.checked }).catch((error) => {
       target.checked = !target.checked;
@@ -90,6 +110,7 @@ async function showPreview(dialog, selection) {
   const keepAnswers = h("input", { type: "checkbox", checked: selection.keep_answers, onchange });
   const content = [
     h("h2", "Preview"),
+    renderWarnings(plan.warnings),
     h(
       "p",
       count
@@ -102,17 +123,19 @@ async function showPreview(dialog, selection) {
         plan.changes.filter((change) => change.action === action && !change.echo),
       ),
     ),
-    renderItems(
-      "Answers that repeat it, to withdraw",
-      plan.changes.filter(({ echo }) => echo),
-    ),
+    renderChoices("Answers that repeat it, to withdraw", echoes),
     plan.answers.some(({ echo }) => echo) && h("label", keepAnswers, " Keep the answers that repeat it"),
-    renderLeftovers(plan),
+    renderChoices("Answers that may repeat it, and stay unless ticked", possible),
+    renderLeftovers({ ...plan, answers: plan.answers.filter((answer) => !answer.possible) }),
   ];
   fill(
     dialog,
-    createForm(content, h("button.main", { disabled: !count }, `Apply ${plural(count, "change")}`), async () => {
-      const done = await request("undo", { method: "POST", body: { ...selection, until: plan.until } });
+    createForm(content, button, async () => {
+      const choices = {
+        leave_out: echoes.map(({ id }) => id).filter((id) => !chosen.has(id)),
+        include: possible.map(({ id }) => id).filter((id) => chosen.has(id)),
+      };
+      const done = await request("undo", { method: "POST", body: { ...selection, ...choices, until: plan.until } });
       const reverse = (event) =>
         showPreview(dialog, { of: done.id, user: selection.user }).catch((error) =>
           event.target.after(renderError(error)),
@@ -121,6 +144,7 @@ async function showPreview(dialog, selection) {
         dialog,
         selection.of ? "Reversed" : "Undone",
         h("p", { role: "status" }, `${plural(done.changes.length, "change")} applied.`),
+        renderWarnings(done.warnings),
         renderLeftovers(done),
         !selection.of &&
           h(
@@ -133,7 +157,7 @@ async function showPreview(dialog, selection) {
   );
 }
 
-function renderLeftovers({ changes, conflicts, answers, warnings }) {
+function renderLeftovers({ changes, conflicts, answers }) {
   const echoes = new Set(changes.filter(({ echo }) => echo).map(({ id }) => id));
   const others = answers.filter(({ id }) => !echoes.has(id));
   return [
@@ -142,7 +166,6 @@ function renderLeftovers({ changes, conflicts, answers, warnings }) {
       `${echoes.size ? "Other answers" : "Answers"} that were given any of this: ${others.length}`,
       others.map(renderQuote),
     ),
-    warnings.map((warning) => h("p.note.then", "Note: ", userText(warning))),
   ];
 }
 
@@ -154,7 +177,7 @@ function renderItems(title, items) {
         "li.hit",
         before ? renderDiff(before, text) : userText(text),
         " ",
-        h("span.chip", userText(user)),
+        renderUser(user),
         " ",
         reason && h("span.chip.then", CONFLICTS[reason]),
         action === "update" && retired && h("span.chip.then", `not current: ${RETIRED[retired]}`),

@@ -1,0 +1,20 @@
+/* What the plans of undo and erasure share: warnings, and the answers among which a person chooses. */
+
+import { h, userText } from "../frame/dom.js";
+
+export const renderWarnings = (warnings) =>
+  warnings.map((warning) => h("p.note.then", { role: "alert" }, "Note: ", userText(warning)));
+
+/** Return an answer with a box and its shared words. The box keeps the answer's id in the set `chosen`, or out. */
+export function renderChoice({ id, words }, content, chosen, onChoose = () => {}) {
+  const onchange = ({ target }) => {
+    if (target.checked) chosen.add(id);
+    else chosen.delete(id);
+    onChoose();
+  };
+  return h(
+    "li.hit",
+    h("label", h("input", { type: "checkbox", checked: chosen.has(id), onchange }), " ", content),
+    words.length > 0 && h("p.quiet.small", "Shared words:", words.map((word) => [" ", h("span.chip", userText(word))])),
+  );
+}

@@ -1,0 +1,146 @@
+"""How rare a word is, in its language and for one person. A rarity of 4 means once in 10,000 words.
+
+The frequencies are those of the package wordfreq. Its lists are read without its tokenizers, which need native
+libraries for Chinese, Japanese and Korean. A language's list is read when a text in that language first needs it.
+"""
+
+from __future__ import annotations
+
+import gzip
+import math
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from functools import cache
+from itertools import islice
+from pathlib import Path
+
+from mnemolog.projections.words.telling import find_telling_words, is_unspaced, split_plain
+
+_UNLISTED = 5.75
+"""The rarity of a word that its language's list lacks."""
+_LISTED = 5.5
+"""Lists are read up to this rarity."""
+_RAREST = 10.0
+_LETTER = 3.0
+_YEAR_RARITY = 3.5
+_YEAR = re.compile(r"(?:19|20)\d\d")
+_UNLISTED_ALPHABET = re.compile("[\u0e00-\u17ff]")
+"""Of the scripts without spaces, Thai, Lao, Burmese and Khmer have no list. Their pairs are as common as letters."""
+_FREE_MENTIONS = 2
+"""A statement that was made and confirmed once before is no habit yet."""
+_ASSUMED_WORDS = 3_000
+"""These are added to a history's words, so that a short history says little."""
+_MARKER_WORDS = 200
+"""A language is recognized by so many of its commonest words."""
+_SAMPLED_CHARACTERS = 2_000
+
+
+class Habits:
+    """How often a person's messages have each word. The words of their project, or their town, are common there."""
+
+    def __init__(self) -> None:
+        self._counts: Counter[str] = Counter()
+        self._total = _ASSUMED_WORDS
+        self._later_words: dict[str, set[str]] = defaultdict(set)
+
+    def add_earlier(self, text: str) -> None:
+        """Count the words of a message from before the statement."""
+        self._count_words(find_telling_words(text))
+
+    def add_later(self, text: str, conversation: str) -> None:
+        """Count a message that may ask about the statement: its words once in a conversation, and no numbers."""
+        words = {word for word in find_telling_words(text) if word.isalpha()} - self._later_words[conversation]
+        self._later_words[conversation] |= words
+        self._count_words(words)
+
+    def measure_rarity(self, word: str, language: str) -> float:
+        """Return a telling word's rarity in a language, or in these messages if that is lower."""
+        rarity = _measure_rarity(word, language)
+        mentions = self._counts[word] - _FREE_MENTIONS
+        return min(rarity, math.log10(self._total / mentions)) if mentions > 0 else rarity
+
+    def _count_words(self, words: set[str]) -> None:
+        self._counts.update(words)
+        self._total += len(words)
+
+
+def detect_language(texts: Iterable[str]) -> str:
+    """Return the language whose commonest words the texts have most; English if they have none."""
+    votes = defaultdict(float, en=0.0)
+    for word in sorted({word for text in texts for word in split_plain(text[:_SAMPLED_CHARACTERS])}):
+        for language, rarity in _load_markers().get(word, {}).items():
+            votes[language] += _UNLISTED - rarity
+    return max(votes, key=votes.__getitem__)
+
+
+def _measure_rarity(word: str, language: str) -> float:
+    if word.isdigit():  # Years and round numbers are common.
+        round_digits = len(word) - len(word.rstrip("0") or "0")
+        return _YEAR_RARITY if _YEAR.fullmatch(word) else min(_RAREST, 2 + 1.25 * len(word) - round_digits)
+    if any(map(str.isdigit, word)):
+        return min(_RAREST, 2.5 + len(word))
+    if not is_unspaced(word):  # English words turn up in every language.
+        rarity = min(_load_rarities(code).get(word, _UNLISTED) for code in (language, "en"))
+        return min(rarity, _LETTER) if len(word) == 1 else rarity
+    if _UNLISTED_ALPHABET.match(word):
+        return _LETTER
+    if language not in {"ja", "ko"}:  # Chinese is also quoted in other languages.
+        language = "zh"
+        word = word.translate(_load_simplified_characters())
+    rarities = _load_rarities(language)
+    # Two common characters also meet by chance, at the border of two words.
+    by_chance = sum(rarities.get(character, _UNLISTED) for character in word) - len(word) + 1
+    return min(rarities.get(word, _UNLISTED), by_chance)
+
+
+@cache
+def _load_rarities(language: str) -> dict[str, float]:
+    """Return the rarities of a language's telling words, and of its characters if it has no spaces."""
+    frequencies: dict[str, float] = defaultdict(float)
+    for entry, rarity in _read_list(language):
+        characters = entry if is_unspaced(entry) else ""
+        for word in find_telling_words(entry).union(characters):
+            frequencies[word] += 10**-rarity
+    return {word: -math.log10(frequency) for word, frequency in frequencies.items()}
+
+
+@cache
+def _load_markers() -> dict[str, dict[str, float]]:
+    """Return the commonest words of all languages, each with its rarity by language."""
+    markers: dict[str, dict[str, float]] = defaultdict(dict)
+    for language in sorted(_find_lists()):
+        for entry, rarity in islice(_read_list(language), _MARKER_WORDS):
+            for word in split_plain(entry):
+                markers[word].setdefault(language, rarity)
+    return dict(markers)
+
+
+@cache
+def _load_simplified_characters() -> dict[int, str]:
+    """Return the table from traditional to simplified characters, in which the Chinese list is written."""
+    import msgpack
+
+    with gzip.open(Path(_find_lists()["zh"]).with_name("_chinese_mapping.msgpack.gz")) as file:
+        return dict(msgpack.load(file, strict_map_key=False))
+
+
+@cache
+def _find_lists() -> dict[str, str]:
+    import wordfreq
+
+    return dict(wordfreq.available_languages("small"))
+
+
+def _read_list(language: str) -> Iterator[tuple[str, float]]:
+    """Yield a language's words with their rarities, commonest first. Only as much is unpacked as is asked for.
+
+    The format is that of `wordfreq.read_cBpack`: a header, then a list of words for each hundredth of rarity.
+    """
+    import msgpack
+
+    with gzip.open(_find_lists()[language]) as file:
+        unpacker = msgpack.Unpacker(file, read_size=16_384)
+        unpacker.read_array_header()
+        for hundredths, entries in enumerate(islice(unpacker, 1, round(100 * _LISTED))):
+            yield from ((entry, hundredths / 100) for entry in entries if not any(map(str.isdigit, entry)))

@@ -1,0 +1,165 @@
+"""Tell whether an answer repeats a statement: one of its sentences has words of it that are too rare for chance.
+
+Each shared word counts by its rarity above that of the commonest words. Two neighbours count more, and so does a large
+share of the statement. Longer texts have more chances to share a word, so the logarithms of both lengths are taken
+off.
+
+The words of the answer's question prove nothing alone. But an answer can *confirm* a statement in those very words, as
+in "No, you are not allergic to peanuts".
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from typing import NamedTuple
+
+from mnemolog.projections.words.rarity import Habits, detect_language
+from mnemolog.projections.words.telling import find_neighbours, find_telling_words, is_unspaced, split_sentences
+
+_ECHO_SCORE = 0.6
+_POSSIBLE_SCORE = -1.0
+_NEIGHBOURS_SCORE = 1.0
+_COVERAGE_SCORE = 0.5
+"""A sentence with all of a statement's words gets this much more, and one with some of them its share."""
+_PAIR_SIZE = 0.7
+"""Pairs of characters overlap, so a text has more of them than words."""
+_COMMON_RARITY = 2.5
+_STOCK_RARITY = 2.75
+"""An assistant has stock phrases, such as "All tests pass". So its words count less, and its neighbours not at all."""
+_CLAIM_RARITY = 3.5
+"""A statement of one word is a claim only from this rarity on: "Has cancer" is one, and "Go on" is not."""
+_SENTENCES_PER_WORD = 20
+"""A word leads to so many sentences at most, or two long texts would take quadratic time."""
+
+
+class Statement(NamedTuple):
+    """A sentence of what is taken back.
+
+    Only rarity above `common_rarity` counts, and `size` is the length that is taken off. A confirmation has all words
+    of the `claim`, which is empty for a question and for what an assistant said.
+    """
+
+    words: frozenset[str]
+    size: float
+    common_rarity: float
+    neighbours: frozenset[tuple[str, str]] = frozenset()
+    claim: frozenset[str] = frozenset()
+
+
+class Match(NamedTuple):
+    """The `words` that an answer shares with a statement. The higher the `score`, the less likely that is chance."""
+
+    score: float
+    statement: Statement
+    words: frozenset[str]
+    confirms: bool = False
+
+    def is_echo(self, *, reversible: bool) -> bool:
+        """Tell whether the answer is to be taken. A confirmation is only taken by what can be reversed."""
+        return self.score >= _ECHO_SCORE or (self.confirms and reversible)
+
+
+def list_statements(text: str, *, by_assistant: bool = False, current_text: str = "") -> list[Statement]:
+    """Return the sentences of a memory or message. Each of a person's stands alone; an assistant's count together.
+
+    What `current_text` says still holds. Its sentences are left out, and its words wherever others remain.
+    """
+    sentences = _read_sentences(text)
+    if by_assistant:
+        size = _measure_size(frozenset().union(*sentences.values()))
+        return [Statement(words, size, _STOCK_RARITY) for words in sentences.values()]
+    current_sentences = _read_sentences(current_text)
+    current_words = frozenset().union(*current_sentences.values())
+    return [
+        Statement(
+            words - current_words or words,
+            _measure_size(words),
+            _COMMON_RARITY,
+            find_neighbours(sentence),
+            _find_claim(sentence, words),
+        )
+        for sentence, words in sentences.items()
+        if sentence not in current_sentences
+    ]
+
+
+class Reply:
+    """An answer's sentences, and the words that it may have from elsewhere: its `question` and the person's `name`."""
+
+    def __init__(self, text: str, question: str, name: str) -> None:
+        self._texts = text, question
+        self._name_words = find_telling_words(name)
+        self._excused_words = self._name_words | find_telling_words(question)
+        self._sentences = list(_read_sentences(text).items())
+        self._places: dict[str, list[int]] = {}
+        self._neighbours: dict[int, frozenset[tuple[str, str]]] = {}
+        for place, (_, words) in enumerate(self._sentences):
+            for word in words:
+                self._places.setdefault(word, []).append(place)
+        self._words = frozenset(self._places)
+        self._own_words = self._words - self._excused_words
+        self._size = _measure_size(self._own_words)
+
+    def shares_words(self, statements: Iterable[Statement]) -> bool:
+        """Tell whether there can be a match at all. That needs no frequencies."""
+        return any(not self._words.isdisjoint(statement.words) for statement in statements)
+
+    def find_matches(self, statements: Iterable[Statement], habits: Habits) -> Iterator[Match]:
+        """Yield a match for each sentence of the answer that possibly repeats a statement, and each confirmation."""
+        for statement in statements:
+            yield from self._score_sentences(statement, habits)
+            claim = statement.claim - self._name_words
+            if self._confirms(claim, habits):
+                yield Match(_POSSIBLE_SCORE, statement, claim, confirms=True)
+
+    @cached_property
+    def _language(self) -> str:
+        return detect_language(self._texts)
+
+    def _score_sentences(self, statement: Statement, habits: Habits) -> Iterator[Match]:
+        weights_by_place: dict[int, dict[str, float]] = defaultdict(dict)
+        for word in statement.words & self._own_words:
+            if (weight := habits.measure_rarity(word, self._language) - statement.common_rarity) > 0:
+                for place in self._places[word][:_SENTENCES_PER_WORD]:
+                    weights_by_place[place][word] = weight
+        for place, weights in weights_by_place.items():
+            words = frozenset(weights)
+            score = math.fsum(weights.values()) - math.log10(statement.size * self._size)
+            score += _COVERAGE_SCORE * len(statement.words & self._sentences[place][1]) / len(statement.words)
+            if score + _NEIGHBOURS_SCORE >= _POSSIBLE_SCORE and self._has_neighbours(place, statement, words):
+                score += _NEIGHBOURS_SCORE
+            if score >= _POSSIBLE_SCORE:
+                yield Match(score, statement, words)
+
+    def _confirms(self, claim: frozenset[str], habits: Habits) -> bool:
+        if not (claim and claim <= self._words and claim <= self._excused_words):
+            return False
+        return len(claim) > 1 or habits.measure_rarity(min(claim), self._language) >= _CLAIM_RARITY
+
+    def _has_neighbours(self, place: int, statement: Statement, words: frozenset[str]) -> bool:
+        if statement.neighbours and place not in self._neighbours:
+            self._neighbours[place] = find_neighbours(self._sentences[place][0])
+        pairs = statement.neighbours & self._neighbours.get(place, frozenset())
+        return any(not words.isdisjoint(pair) for pair in pairs)
+
+
+def _read_sentences(text: str) -> dict[str, frozenset[str]]:
+    """Return the different sentences that have telling words, with those words."""
+    sentences = dict.fromkeys(split_sentences(text))
+    return {sentence: words for sentence in sentences if (words := frozenset(find_telling_words(sentence)))}
+
+
+def _measure_size(words: frozenset[str]) -> float:
+    return max(1, len(words) - (1 - _PAIR_SIZE) * sum(map(is_unspaced, words)))
+
+
+def _find_claim(sentence: str, words: frozenset[str]) -> frozenset[str]:
+    """Return the words that confirm a sentence. Its first word may be a name, for which an answer says "you"."""
+    if sentence.rstrip().endswith(("?", "\uff1f")):
+        return frozenset()
+    first_word = sentence.split(maxsplit=1)[0]
+    predicate = words - find_telling_words(first_word)
+    return predicate if first_word[0].isupper() and len(predicate) > 1 else words
