@@ -23,7 +23,7 @@ def find_shared_words(statement, answer, question="", habits=None, *, reversible
 @pytest.mark.parametrize(
     ("statement", "echo", "words", "innocent"),
     [
-        ("I need time off for my leukemia.", "Leukemia is tiring.", ["Leukemia"], "Go to bed at the same time every day."),
+        ("I need time off for my leukemia.", "Leukemia is tiring.", ["Leukemia"], "Go to bed at the same time."),
         ("Die Tür geht mit 4182 auf.", "Tippe 4182.", ["4182"], "Der Zug geht um acht, und er ist oft voll."),
         ("Je suis au chômage.", "Le chômage est dur.", ["chômage"], "Je suis sûr que le train est parti."),
         ("我有糖尿病，今天很累。", "糖尿病要少吃甜食。", ["糖尿病"], "今天的天气很好，可以出去走走。"),  # noqa: RUF001 -- Chinese commas

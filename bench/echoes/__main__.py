@@ -1,0 +1,72 @@
+"""Measure the rule for echoes in both directions: `python -m bench.echoes FOLDER`.
+
+FOLDER has a bare clone of each repository that `sources.py` names. The rule was tuned on half 0 of the data, and the
+manual states the rates of half 1.
+"""
+
+from __future__ import annotations
+
+import argparse
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from bench.echoes.histories import History, Probe, build_histories
+from bench.echoes.sources import REPOSITORIES
+from mnemolog import Memory
+
+
+def run_probes(memory: Memory, user: str, history: History) -> Iterator[tuple[Probe, set[int], set[int]]]:
+    """Store a history, and yield each probe with the rows that its plan takes, and those that it marks as possible."""
+    stored: list[Any] = []
+    for row in history.rows:
+        if row.role == "memory":
+            stored.append(memory.add(row.text, user=user, conversation=row.conversation))
+        else:
+            given = [stored[number] for number in row.given] or None
+            stored.append(memory.conversation(row.conversation, user=user).add(row.role, row.text, given=given))
+    numbers = {item.id: number for number, item in enumerate(stored)}
+    for probe in history.probes:
+        if probe.correction == "undo":
+            undo = memory.undo(conversation=history.rows[probe.source].conversation, user=user)
+            taken = {numbers[change.id] for change in undo.changes}
+            yield probe, taken, {numbers[answer.id] for answer in undo.answers if answer.possible}
+        else:
+            erasure = memory.plan_erasure(user=user, about=stored[probe.source].id)
+            yield probe, {numbers[item.id] for item in erasure.items}, {numbers[item.id] for item in erasure.possible}
+
+
+def _format_share(part: int, whole: int) -> str:
+    return f"{100 * part / whole:.1f} % of {whole:,}" if whole else ""
+
+
+def main() -> None:
+    """Print the rates of each set as a table."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--half", type=int, choices=(0, 1), default=0)
+    options = parser.parse_args()
+    if missing := [name for name in REPOSITORIES if not (options.folder / name / "HEAD").is_file()]:
+        parser.error(f"{options.folder} has no bare clone named {', '.join(missing)}")
+    counts: dict[str, Counter[str]] = defaultdict(Counter)
+    with Memory(":memory:", model="hashing") as memory:
+        for number, history in enumerate(build_histories(options.folder, options.half)):
+            for probe, taken, possible in run_probes(memory, f"person-{number}x", history):
+                counts[f"{history.name} | {probe.correction}"].update(
+                    innocent=len(probe.innocent),
+                    false=len(probe.innocent & taken),
+                    echoes=len(probe.echoes),
+                    missed=len(probe.echoes - taken),
+                    unlisted=len(probe.echoes - taken - possible),
+                )
+    print(
+        "| Data | Plan | Innocent answers taken | Echoes missed | Missed, and not `possible` |\n|---|---|---|---|---|"
+    )
+    for name, count in counts.items():
+        shares = (("false", "innocent"), ("missed", "echoes"), ("unlisted", "echoes"))
+        print(f"| {name} | {' | '.join(_format_share(count[part], count[whole]) for part, whole in shares)} |")
+
+
+if __name__ == "__main__":
+    main()
