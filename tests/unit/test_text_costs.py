@@ -214,6 +214,7 @@ def list_calls(memory, run, length):
     yield "context", lambda: memory.context("Zebras?", user=user)
     yield "undo", lambda: memory.undo(conversation="paste", user=user)
     yield "erasure about", lambda: memory.plan_erasure(user=user, about=entry.id)
+    yield "erasure containing", lambda: memory.plan_erasure(user=user, containing="hunter2")
     yield "move", lambda: memory.import_person(memory.export(user=user), user=f"{user}2", dry_run=True)
     turn = memory.conversation("late", user=user).begin_turn("Zebras?")
     assert entry.id in [item.id for item in turn.context.items]
