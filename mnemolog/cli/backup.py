@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
 import sys
 from pathlib import Path
 
 from mnemolog.cli.terminal.options import add_common_options
 from mnemolog.runtime.embedded.backup import create_backup
+from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.settings.settings import Settings
 
 
@@ -21,7 +23,7 @@ def add_backup(parser: argparse.ArgumentParser) -> None:
 def backup(settings: Settings, options: argparse.Namespace) -> int:
     """Copy a data folder; return the exit code."""
     target = options.to
-    manifest, erasures = create_backup(settings, target)
+    manifest, erasures = create_backup(settings, target, lambda: asyncio.run(record_reads(settings, None)))
     sys.stdout.write(
         f"{manifest.facts:,} facts as of {manifest.created} in {target}, with a list of {erasures:,} erasures\n"
     )

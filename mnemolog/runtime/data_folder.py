@@ -30,7 +30,7 @@ from mnemolog.runtime.sharing.lingering import dismiss_lingering
 from mnemolog.workers.log.sqlite import SqliteLog, connect, connect_frozen, corruption_error
 from mnemolog.workers.usage.sqlite import SqliteUsage
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.data_folder")
 _KEY_FILE = "token.key"
 _OPENING_BYTES = 64 << 10
 """Room for SQLite's index of the write-ahead log, and for a first commit."""
@@ -347,4 +347,4 @@ def check_clock(folder: FolderFiles) -> None:
         )
         raise Unavailable(message)
     if odd := check_clock_against_log(at, last):
-        logging.getLogger(__name__).warning("%s", odd)
+        logging.getLogger("mnemolog.runtime.data_folder").warning("%s", odd)

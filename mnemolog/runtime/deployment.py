@@ -1,16 +1,11 @@
-"""Choose the deployment that the settings name.
-
-Only this module checks the runtime; each loads only its own modules.
-"""
+"""Choose the deployment that the settings name. Each runtime loads only its own modules."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 
-from mnemolog.audit.log_reader import Facts
-from mnemolog.runtime.ports import Deployment
+from mnemolog.runtime.ports import AuditLog, Deployment
 from mnemolog.runtime.settings.settings import Settings
 
 
@@ -34,14 +29,6 @@ def serve(settings: Settings) -> int:
     from mnemolog.runtime.embedded import server
 
     return server.serve(settings)
-
-
-@dataclass(frozen=True, slots=True)
-class AuditLog:
-    """A log to read, and its number of partitions."""
-
-    log: Facts
-    partitions: int
 
 
 @asynccontextmanager

@@ -28,7 +28,7 @@ from mnemolog.runtime.oidc_provider import IssuerProvider, fetch_description, fe
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import tls
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.oidc_keys")
 _LIFETIME_SECONDS = 300.0
 _OUTAGE_SECONDS = 3_600.0
 """Seconds for which keys are accepted while the issuer is unavailable."""

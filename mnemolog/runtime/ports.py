@@ -7,8 +7,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypedDict
 
+from mnemolog.audit.log_reader import Facts
 from mnemolog.audit.proof.slot_scan import Footprint
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log, PointKind, Store
@@ -33,6 +35,14 @@ class PartitionProgress(TypedDict):
     end: int
     checkpoint: int | None
     behind: int
+
+
+@dataclass(frozen=True, slots=True)
+class AuditLog:
+    """A log to read, and its number of partitions."""
+
+    log: Facts
+    partitions: int
 
 
 class Deployment(Protocol):

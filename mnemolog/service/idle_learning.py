@@ -22,7 +22,7 @@ from mnemolog.service.learning_piece import is_unread
 from mnemolog.service.paging import parse_cursor
 
 ACTOR = "operator/learning"
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.service.idle_learning")
 _PIECES = 10
 """Of one conversation in a row, so that a long one does not hold up the others."""
 

@@ -45,7 +45,7 @@ from mnemolog.service.paging import format_cursor
 from mnemolog.service.stored_memories import Link, StoredMemories
 from mnemolog.service.token_budget import TokenBudget
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.service.learner")
 _REST_SECONDS = 60
 """Before a model is asked again: so long that clients do not repeat a request, and pay, by themselves."""
 _UNFINISHED_PIECES = 1_000

@@ -39,7 +39,7 @@ from mnemolog.service.recall_models import (
 from mnemolog.service.recall_times import resolve_now, resolve_range
 from mnemolog.service.use_case import UseCases, use_case
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.service.recall")
 _LINE_TOKENS, _MIN_CANDIDATES, _MAX_CANDIDATES = 20, 10, 100
 """For a context, a candidate of each kind is read for every so many tokens of the budget, within these limits."""
 _MAX_QUERY_CHARACTERS = 10_000

@@ -39,7 +39,7 @@ from mnemolog.service.learner import Learner, Progress, Task
 
 ACTOR = "operator/extraction"
 """Not a worker's: the log remembers its commands, so one that was sent twice is answered as the first time."""
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.service.session_learning")
 _AGENT = "assistant"
 _PAGE_EXTRACTIONS = 100
 

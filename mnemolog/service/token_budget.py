@@ -24,7 +24,7 @@ from mnemolog.service.errors import Failure, ServiceError
 
 _ACTOR = f"{WORKERS}learning"
 """Not the caller, because the fact stays for ever."""
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.service.token_budget")
 
 
 class TokenBudget:

@@ -15,8 +15,9 @@ from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.ports.usage import UsageScope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import AuditLog, deployment, open_audit_log
+from mnemolog.runtime.deployment import deployment, open_audit_log
 from mnemolog.runtime.operator_reads import record_reads
+from mnemolog.runtime.ports import AuditLog
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings

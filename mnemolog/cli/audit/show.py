@@ -42,8 +42,9 @@ from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.streams import stream, tenant_of
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.projector import project
-from mnemolog.runtime.deployment import AuditLog, deployment, open_audit_log
+from mnemolog.runtime.deployment import deployment, open_audit_log
 from mnemolog.runtime.operator_reads import record_reads
+from mnemolog.runtime.ports import AuditLog
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.sqlite import SqliteLog

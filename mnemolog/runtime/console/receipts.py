@@ -18,7 +18,7 @@ from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.retention.erasure_proof import Inspection, Inspector
 from mnemolog.runtime.settings.settings import BadConfiguration
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.console.receipts")
 _UNSEEN = "vectors: an index cannot be opened"
 _CATCH_UP_SECONDS = 5.0
 """Seconds that views and vectors get to follow the log: whoever has just erased something wants its receipt at once."""

@@ -93,7 +93,7 @@ class CheckpointPoller:
                 future.set_result(None)
 
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.commands")
 _RETRY_SECONDS = 0.2
 
 

@@ -16,7 +16,7 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.health import WRITES
 from mnemolog.workers.log.kafka import KafkaLog
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.connection")
 _RETRY_SECONDS = 1.0
 _POLL_SECONDS = 0.02
 _STORE_SECONDS = 2.0

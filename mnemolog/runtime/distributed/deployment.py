@@ -26,7 +26,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_records import outcome_of
 from mnemolog.workers.log.kafka_tail import tail_topic
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.deployment")
 
 
 class KafkaDeployment:

@@ -45,7 +45,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 if TYPE_CHECKING:
     from mnemolog.runtime.distributed.qdrant import RemoteSearch
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.gateway")
 
 
 def serve(settings: Settings) -> int:

@@ -21,7 +21,7 @@ from mnemolog.workers.inbox.offsets import find_unforwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_expiry import fetch_ranges
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.inbox")
 _ROUTER_SECONDS = 1.0
 """How long an erasure waits for the routers. That is enough unless something holds them up."""
 _FRESH_SECONDS = 0.5

@@ -25,7 +25,7 @@ from mnemolog.domain.values.topics import OUTCOMES
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 from mnemolog.workers.log.kafka_records import FetchedRecord, outcome_of
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.outcomes")
 _POLL_MS = 10_000
 _RETRY_SECONDS = 0.5
 _SILENCE_SECONDS = 5.0

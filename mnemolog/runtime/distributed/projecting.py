@@ -26,7 +26,7 @@ from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.projecting")
 GROUP = f"projector.v{VERSION}"
 _RETRY_SECONDS = 0.5
 _TIDY_SECONDS = 60.0

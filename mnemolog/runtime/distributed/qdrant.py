@@ -37,7 +37,7 @@ from mnemolog.runtime.search.model import LazyIndex, load_indexed
 from mnemolog.runtime.settings.settings import Settings
 from mnemolog.runtime.settings.tls import qdrant_options
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.qdrant")
 _RETRY_SECONDS = 0.5
 _PAUSE_SECONDS = 5.0
 _POLL_SECONDS = 0.02

@@ -17,7 +17,7 @@ from mnemolog.workers.hosting.assignment import Assignment, Handover
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import let_go
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.role")
 _STOPPED_SECONDS = 30.0
 """After how long a partition that has failed is tried again."""
 _NEEDED = {

@@ -19,7 +19,7 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import has_inbox
 from mnemolog.workers.inbox.router import open_router
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.routing")
 _RETRY_SECONDS = 1.0
 _POLL_SECONDS = 10.0
 

@@ -32,7 +32,7 @@ from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_file import SnapshotFolder
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.distributed.sequencing")
 _RETRY_SECONDS = 0.5
 _CAUGHT_UP = 5_000
 """A standby is ready once a round of catching up has found at most so many records."""

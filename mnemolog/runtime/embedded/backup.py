@@ -14,6 +14,7 @@ import hashlib
 import shutil
 import sqlite3
 import tarfile
+from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,7 +29,6 @@ from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.times import to_text
 from mnemolog.runtime.data_folder import FolderFiles, require_folder
 from mnemolog.runtime.embedded.working_folder import create_working_folder
-from mnemolog.runtime.operator_reads import record_reads
 from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.settings.kept import KEPT_FILE, read_kept
@@ -62,10 +62,11 @@ class BackupManifest:
         return parsed_manifest(FORMAT, cls, raw)
 
 
-def create_backup(settings: Settings, target: Path) -> tuple[BackupManifest, int]:
+def create_backup(settings: Settings, target: Path, on_written: Callable[[], None]) -> tuple[BackupManifest, int]:
     """Copy a data folder. Return the manifest, and the length of its list of erasures.
 
-    Raises Corrupt if the log is inconsistent. The backup is written nevertheless, because a repair can read it.
+    Raises Corrupt if the log is inconsistent. The backup is written nevertheless, because a repair can read it, and
+    `on_written` is called in both cases.
     """
     source = require_folder(settings)
     if target.exists() and not (target.is_dir() and not any(target.iterdir())):
@@ -78,7 +79,7 @@ def create_backup(settings: Settings, target: Path) -> tuple[BackupManifest, int
     except (OSError, sqlite3.OperationalError) as error:
         message = f"the backup {target} cannot be written: {error}"
         raise Unavailable(message) from error
-    asyncio.run(record_reads(settings, None))
+    on_written()
     if inconsistency:
         message = f"{target} is written, but {inconsistency}. Keep your older backups, and {REMEDY}"
         raise Corrupt(message)

@@ -47,7 +47,7 @@ from mnemolog.runtime.retention.unpurged import NotPurged
 from mnemolog.service.read_counter import Recorder
 from mnemolog.workers.retention.eraser import FACTS
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.embedded.log_loop")
 _ERASING_WAIT_SECONDS = 0.001
 _WAIT_SECONDS = 0.05
 _RESTING_WAIT_SECONDS = 0.5

@@ -28,11 +28,11 @@ from mnemolog.domain.values.times import from_text
 from mnemolog.files import fsync_path
 from mnemolog.runtime.command_signing import Signatory
 from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.deployment import AuditLog
 from mnemolog.runtime.embedded.backup import DATABASE, MANIFEST, TAR, BackupManifest, digest_of
 from mnemolog.runtime.embedded.deciding import decide_all
 from mnemolog.runtime.embedded.views import open_views
 from mnemolog.runtime.embedded.working_folder import create_working_folder
+from mnemolog.runtime.ports import AuditLog
 from mnemolog.runtime.process.progress_bar import ProgressBar
 from mnemolog.runtime.retention.erasure_list import Reapplied, apply
 from mnemolog.runtime.retention.people import PeopleUpkeep

@@ -12,7 +12,7 @@ from mnemolog.runtime.process.clock import now
 from mnemolog.runtime.settings.nightly import LastRunFile
 from mnemolog.workers.log.sqlite import SqliteLog
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.embedded.rewriting")
 
 
 class NightlyRewrite:

@@ -30,7 +30,7 @@ from mnemolog.runtime.process.threads import run_until_stopped
 from mnemolog.runtime.settings.nightly import LastRunFile
 from mnemolog.workers.log.sqlite_packing import unpack_headers
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.embedded.self_check")
 SHARE = 0.005
 """Share of a core that the check may use."""
 _STEP_RECORDS = 50

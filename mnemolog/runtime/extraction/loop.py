@@ -23,7 +23,7 @@ from mnemolog.service.learner import Learner
 from mnemolog.service.session_learning import SessionLearning
 from mnemolog.service.token_budget import TokenBudget
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.extraction.loop")
 _PAUSE_SECONDS = 5.0
 
 

@@ -21,7 +21,7 @@ LONG = 90 * DAY
 EARLIEST = 1_761_955_200 * SECOND
 """2025-11-01. A clock before this date has lost its battery."""
 _AGAIN = 60 * SECOND
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.process.clock")
 _RUNS_ON: Any = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 """A clock that cannot be set, and that includes the time while the machine is suspended."""
 

@@ -30,7 +30,7 @@ from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
 from mnemolog.projections.people import StorePeople
-from mnemolog.runtime.deployment import AuditLog
+from mnemolog.runtime.ports import AuditLog
 from mnemolog.service.bus import CommandBus, Propose
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.holds import Holds

@@ -27,7 +27,7 @@ from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.backlog import Inbox
 from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionReport
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.retention.loop")
 _PAUSE_SECONDS = 5.0
 _SAID = {"timers": "timers and graces", "sweep": "the nightly sweep"}
 

@@ -185,7 +185,7 @@ def _merge(selections: Iterable[UsageFilter]) -> list[UsageFilter]:
     return list({replace(wanted, before=None): wanted for wanted in ordered}.values())
 
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.retention.usage_log")
 _PAUSE_SECONDS = 5.0
 _WRITTEN_AT_ONCE = 500
 _PATIENCE_SECONDS = 3.0

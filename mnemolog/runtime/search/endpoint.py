@@ -34,7 +34,7 @@ from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 if TYPE_CHECKING:
     from mnemolog.projections.embedding.batching import Matrix
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.search.endpoint")
 _BATCH_WINDOWS = 32
 _LONGEST_WINDOW_CHARACTERS = 1_000
 _SHORTEST_WINDOW_CHARACTERS = 32

@@ -27,7 +27,7 @@ from mnemolog.runtime.process.watermark import Watermark
 from mnemolog.runtime.search.model import LazyIndex, load_indexed
 from mnemolog.runtime.settings.settings import Settings
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.search.index_thread")
 _LOADING = "the embedding model is being loaded"
 _IDLE_SECONDS = 0.2
 _QUIET_SECONDS = 2.0

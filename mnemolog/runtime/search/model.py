@@ -22,7 +22,7 @@ from mnemolog.runtime.process.extras import explain_missing_module
 from mnemolog.runtime.process.setup import disable_onnx_telemetry
 from mnemolog.runtime.settings.settings import Settings
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.search.model")
 _POLL_SECONDS = 0.01
 _FIRST_PAUSE_SECONDS = 0.5
 _LONGEST_PAUSE_SECONDS = 8.0

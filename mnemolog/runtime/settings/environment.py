@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 if TYPE_CHECKING:
     from mnemolog.runtime.settings.loading import NamedSettings
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.settings.environment")
 
 
 class ServerAddress(NamedTuple):

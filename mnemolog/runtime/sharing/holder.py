@@ -26,6 +26,7 @@ from mnemolog.runtime.process.threads import open_runner
 from mnemolog.runtime.settings.settings import OF_EMBEDDING, Settings
 from mnemolog.runtime.sharing.command_calls import dump_error, dump_outcomes, parse_commands, parse_reads
 from mnemolog.runtime.sharing.guest import Guest
+from mnemolog.runtime.sharing.lingering import HANDOVER_LOCK
 from mnemolog.runtime.sharing.listener import Listener
 from mnemolog.runtime.sharing.programs import Program
 from mnemolog.runtime.sharing.protocol import (
@@ -34,7 +35,6 @@ from mnemolog.runtime.sharing.protocol import (
     EXPLAIN_MODEL_FAILURE,
     FINISH_ERASURES,
     HAND_OVER,
-    HANDOVER_LOCK,
     LEARN_WHEN_IDLE,
     OPEN,
     RECORD_READS,
@@ -49,7 +49,7 @@ from mnemolog.service.errors import ServiceError
 from mnemolog.service.rpc import answer_call
 from mnemolog.service.services import find_signature
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.sharing.holder")
 _HANDOVER_SECONDS = 60.0
 _UPKEEP_SECONDS = 5.0
 _TOO_LARGE = "it is in use and too large to be rewritten now; that is done at night, or when it is closed"

@@ -15,7 +15,7 @@ from mnemolog.domain.values.errors import MemoryClosed, MnemologError
 from mnemolog.runtime.sharing.guest import Guest
 from mnemolog.runtime.sharing.protocol import LEARN_WHEN_IDLE, Call, HolderGone
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.sharing.idle")
 _RECONNECT_SECONDS = 0.5
 _RETRY_SECONDS = 30.0
 

@@ -39,9 +39,9 @@ from mnemolog.runtime.settings.settings import OF_EMBEDDING, OF_PROGRAM, Setting
 from mnemolog.runtime.sharing.guest import MAX_SILENCE_SECONDS, MIN_PATIENCE_SECONDS, Guest
 from mnemolog.runtime.sharing.helper import HelperProcess
 from mnemolog.runtime.sharing.idle import IdleLearningRequest
+from mnemolog.runtime.sharing.lingering import HANDOVER_LOCK
 from mnemolog.runtime.sharing.protocol import (
     FINISH_ERASURES,
-    HANDOVER_LOCK,
     OPEN,
     PROGRAM_ACTOR,
     RECORD_READS,
@@ -53,7 +53,7 @@ from mnemolog.runtime.sharing.protocol import (
 if TYPE_CHECKING:
     from mnemolog.runtime.sharing.holder import HolderThread
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("mnemolog.runtime.sharing.lease")
 _THREADS = 16
 _FINALIZER_WAIT_SECONDS = 3.0
 _YIELD_SECONDS = 1.0

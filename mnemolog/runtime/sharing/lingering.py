@@ -12,8 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from mnemolog.files import FileLock
-from mnemolog.runtime.sharing.protocol import HANDOVER_LOCK
 
+HANDOVER_LOCK = "handover.lock"
+"""A starting server has it locked, so that no guest takes the folder first."""
 LINGERING = "a lingering holder"
 """Its name in the note of the sequencing lock."""
 _LOOK_SECONDS = 0.2

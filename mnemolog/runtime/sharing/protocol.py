@@ -26,8 +26,6 @@ from mnemolog.version import read_version
 
 CHANNEL, ADDRESS, SOCKET = "channel", "address.json", "socket"
 LOOPBACK = "127.0.0.1"
-HANDOVER_LOCK = "handover.lock"
-"""A starting server has it locked, so that no guest takes the folder first."""
 
 # Operations of the holder itself. All others are use cases.
 OPEN = "folder.open"
